@@ -21,20 +21,11 @@ exception's type name and message. That result is as deterministic as the code t
 """
 
 import re
+import typing
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextvars import copy_context
 from functools import cached_property, lru_cache, partial
-from typing import (
-    TYPE_CHECKING,
-    Any,
-    ClassVar,
-    Generic,
-    NamedTuple,
-    TypeAlias,
-    TypeVar,
-    Union,
-    get_type_hints,
-)
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 
@@ -272,14 +263,14 @@ class Machine(Generic[S, C]):
         """Encode `command`. Raises BadInput if its type is unknown or a field is invalid."""
         if not self.is_command(command):
             names = ", ".join(kind.__name__ for kind in self.commands)
-            raise BadInput(f"command {self.name}: {_short(command)}, expected one of {names}")
+            raise BadInput(f"command {self.name}: {short(command)}, expected one of {names}")
         self.validate(command)
         try:
             if not type(self).__module__.startswith("concur."):  # ours check each field's type
                 check_depth(command)
             return _encode(command)
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
-            raise BadInput(f"command {self.name}: {error}, got {_short(command)}") from None
+            raise BadInput(f"command {self.name}: {error}, got {short(command)}") from None
 
     def decode(self, body: bytes) -> C:
         """Decode a command. Raises BadInput if `body` is malformed or a field is out of range."""
@@ -305,13 +296,7 @@ class Machine(Generic[S, C]):
         """
         try:
             after, result = self.apply(state, self.recall(body))
-            if result is None:
-                return after, _NONE
-            if result is True:
-                return after, _TRUE
-            if result is False:
-                return after, _FALSE
-            return after, _encode(result)
+            return after, _NONE if result is None else _encode(result)
         except (MemoryError, RolledBack):
             raise
         except RecursionError:
@@ -399,7 +384,7 @@ class Machine(Generic[S, C]):
         """Return the error for `command` to raise for an invalid event; `why` is the reason."""
         known = ", ".join(_tag(kind) for kind in self.commands)
         return BadInput(
-            f"event {_short(f)} (key {_short(key)}, value {_short(value)}): {why or 'unknown'}, "
+            f"event {short(f)} (key {short(key)}, value {short(value)}): {why or 'unknown'}, "
             f"expected an operation of {self.name}: {known}"
         )
 
@@ -491,7 +476,7 @@ class Machine(Generic[S, C]):
     @cached_property
     def _union(self) -> Any:
         check_command_types(self.name, self.commands)
-        return Union[tuple(self.commands)]  # noqa: UP007 - of a computed tuple
+        return typing.Union[tuple(self.commands)]  # noqa: UP007 - of a computed tuple
 
     @cached_property
     def _decoder(self) -> "msgspec.msgpack.Decoder[Any]":
@@ -507,7 +492,7 @@ class Machine(Generic[S, C]):
 
     @cached_property
     def _state_type(self) -> Any:
-        kind = get_type_hints(type(self).initial).get("return")
+        kind = typing.get_type_hints(type(self).initial).get("return")
         if kind is None or isinstance(kind, TypeVar):
             raise BadInput(
                 f"machine {self.name}: the type of its state is unknown, expected a return "
@@ -606,7 +591,7 @@ def result_error(result: Any) -> str | None:
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_NONE, _TRUE, _FALSE = _encode(None), _encode(True), _encode(False)
+_NONE = _encode(None)
 
 
 def _error_hook(code: int, data: memoryview) -> Any:
@@ -621,20 +606,22 @@ _decode = msgspec.msgpack.Decoder(ext_hook=_error_hook).decode
 
 def _read_result(data: bytes) -> Any:
     result = _decode(data)
-    return _tuples(result) if type(result) is list else result
+    return as_tuples(result) if type(result) is list else result
 
 
-def _tuples(value: Any) -> Any:
-    return tuple(map(_tuples, value)) if type(value) is list else value
+def as_tuples(value: Any) -> Any:
+    """Return a decoded value with its lists as tuples."""
+    return tuple(map(as_tuples, value)) if type(value) is list else value
 
 
 def _tag(kind: type[msgspec.Struct]) -> str:
     return str(kind.__struct_config__.tag)
 
 
-def _short(value: Any) -> str:
+def short(value: Any, most: int = 80) -> str:
+    """Return the repr of `value`, cut to `most` characters."""
     text = repr(value)
-    return text if len(text) <= 80 else text[:77] + "..."
+    return text if len(text) <= most else text[: most - 3] + "..."
 
 
 @lru_cache(256)

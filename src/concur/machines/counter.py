@@ -6,15 +6,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from concur.errors import BadInput
-from concur.machines.base import (
-    INT_MAX,
-    INT_MIN,
-    Machine,
-    MachineCommand,
-    MachineError,
-    Refused,
-    int_error,
-)
+from concur.machines.base import Machine, MachineCommand, MachineError, Refused, int_error
+from concur.machines.fields import from_event
 
 __all__ = ["Add", "Counter", "FetchAdd", "Read"]
 
@@ -39,6 +32,7 @@ class FetchAdd(MachineCommand, frozen=True):
 
 
 CounterCommand = Read | Add | FetchAdd
+_OPERATIONS = {"read": Read, "add": Add, "fetch-add": FetchAdd}
 
 
 class Counter(Machine[int, CounterCommand]):
@@ -58,7 +52,7 @@ class Counter(Machine[int, CounterCommand]):
     def apply(self, state: int, command: CounterCommand) -> tuple[int, Any]:
         if isinstance(command, Add):
             return state + command.amount, None
-        if not INT_MIN <= state <= INT_MAX:
+        if int_error(state):
             raise Refused("the total does not fit 64 bits")
         return (state if isinstance(command, Read) else state + command.amount), state
 
@@ -89,17 +83,7 @@ class Counter(Machine[int, CounterCommand]):
         return ("add" if isinstance(command, Add) else "fetch-add"), None, command.amount
 
     def command(self, f: str, key: Any, value: Any) -> CounterCommand:
-        command: CounterCommand
-        if f == "read":
-            return Read()
-        if f == "add":
-            command = Add(value)
-        elif f == "fetch-add":
-            command = FetchAdd(value)
-        else:
-            raise self.unknown_event(f, key, value)
-        self.validate(command)
-        return command
+        return from_event(self, _OPERATIONS.get(f), (f, key, value))
 
     def completion(self, command: CounterCommand, result: Any) -> tuple[str, Any, str | None]:
         """Record the amount for an add, and the result for a read or fetch-add."""

@@ -10,17 +10,10 @@ from collections.abc import Iterable
 from typing import Any
 
 from concur.errors import BadInput
-from concur.machines.base import (
-    Machine,
-    MachineCommand,
-    MachineError,
-    Refused,
-    Scalar,
-    length_error,
-    same,
-    scalar_error,
-)
+from concur.machines import base
+from concur.machines.base import Machine, MachineCommand, MachineError, Refused, Scalar, same
 from concur.machines.digest import entries
+from concur.machines.fields import check_scalar, from_event
 from concur.values import Map
 
 __all__ = ["Append", "Cas", "Delete", "Get", "KeyValue", "Put", "Scan"]
@@ -89,6 +82,7 @@ class Scan(MachineCommand, frozen=True):
 
 
 KvCommand = Get | Put | Append | Cas | Delete | Scan
+_OPERATIONS = {"get": Get, "put": Put, "append": Append, "cas": Cas, "delete": Delete}
 KvState = Map[str, Scalar]
 
 
@@ -133,21 +127,16 @@ class KeyValue(Machine[KvState, KvCommand]):
         kind = type(command)
         key = command.start if kind is Scan else command.key  # type: ignore[union-attr]
         if len(key) > KEY_LENGTH_MAX:
-            raise BadInput(f"kv key: {length_error(key, KEY_LENGTH_MAX)}")
+            raise BadInput(f"kv key: {base.length_error(key, KEY_LENGTH_MAX)}")
         if kind is Get or kind is Delete:
             return
         if type(command) is Scan:
             if not 1 <= command.limit <= SCAN_LIMIT_MAX:
                 raise BadInput(f"kv scan limit: {command.limit}, expected 1 to {SCAN_LIMIT_MAX}")
             return
-        values: tuple[Scalar, ...]
-        if type(command) is Cas:
-            values = (command.old, command.new)
-        else:
-            values = (command.value,)  # type: ignore[union-attr]
+        values = (command.old, command.new) if kind is Cas else (command.value,)  # type: ignore[union-attr]
         for value in values:
-            if problem := scalar_error(value, VALUE_LENGTH_MAX):
-                raise BadInput(f"kv value: {problem}")
+            check_scalar("kv value", value, VALUE_LENGTH_MAX)
         if kind is Append and type(values[0]) not in (str, bytes):
             raise BadInput(f"kv append: {values[0]!r}, expected a str or bytes")
 
@@ -190,26 +179,10 @@ class KeyValue(Machine[KvState, KvCommand]):
         return "delete", command.key, None
 
     def command(self, f: str, key: Any, value: Any) -> KvCommand:
-        command: KvCommand
-        pair = tuple(value) if isinstance(value, tuple | list) and len(value) == 2 else None
-        if f == "scan" and pair and type(pair[0]) is str and type(pair[1]) is int:
-            command = Scan(*pair)
-        elif type(key) is not str:
-            raise self.unknown_event(f, key, value)
-        elif f == "get":
-            command = Get(key)
-        elif f == "put":
-            command = Put(key, value)
-        elif f == "append":
-            command = Append(key, value)
-        elif f == "delete":
-            command = Delete(key)
-        elif f == "cas" and pair:
-            command = Cas(key, *pair)
-        else:
-            raise self.unknown_event(f, key, value)
-        self.validate(command)
-        return command
+        if f == "scan" and isinstance(value, tuple | list) and [*map(type, value)] == [str, int]:
+            return from_event(self, Scan, (f, key, value))
+        kind = _OPERATIONS.get(f) if type(key) is str else None
+        return from_event(self, kind, (f, key, value), key)
 
     def completion(self, command: KvCommand, result: Any) -> tuple[str, Any, str | None]:
         """Record the written value for a put or append, and the result for a get or scan."""

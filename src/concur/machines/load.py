@@ -1,6 +1,7 @@
 """Resolve a state machine from a class, an instance or an import path."""
 
 import importlib
+from operator import attrgetter
 from typing import Any
 
 from concur.errors import BadInput
@@ -35,12 +36,10 @@ def _import(path: str) -> Any:
         found: Any = importlib.import_module(module)
     except ImportError as error:
         raise BadInput(f"machine {path!r}: cannot import {module}: {error}") from None
-    for part in attribute.split("."):
-        try:
-            found = getattr(found, part)
-        except AttributeError:
-            raise BadInput(f"machine {path!r}: {module} has no {attribute}") from None
-    return found
+    try:
+        return attrgetter(attribute)(found)
+    except AttributeError:
+        raise BadInput(f"machine {path!r}: {module} has no {attribute}") from None
 
 
 def _name(source: Any) -> str:

@@ -11,7 +11,8 @@ from typing import Any
 import msgspec
 
 from concur.errors import BadInput
-from concur.machines.base import Machine, MachineCommand, int_error, length_error
+from concur.machines.base import Machine, MachineCommand
+from concur.machines.fields import check_scalar, from_event
 from concur.messages import decode
 
 __all__ = ["Acquire", "Holder", "Lock", "Release"]
@@ -44,6 +45,7 @@ class Holder(MachineCommand, frozen=True):
 
 
 LockCommand = Acquire | Release | Holder
+_OPERATIONS = {"acquire": Acquire, "release": Release, "holder": Holder}
 
 
 class LockState(msgspec.Struct, frozen=True, array_like=True):
@@ -92,13 +94,11 @@ class Lock(Machine[LockState, LockCommand]):
             return
         if type(command.owner) is not str:
             raise BadInput(f"lock owner: {command.owner!r}, expected a string")
-        if problem := length_error(command.owner, OWNER_LENGTH_MAX):
-            raise BadInput(f"lock owner: {problem}")
+        check_scalar("lock owner", command.owner, OWNER_LENGTH_MAX)
         if isinstance(command, Release):
             if type(command.token) is not int:
                 raise BadInput(f"lock token: {command.token!r}, expected an integer")
-            if problem := int_error(command.token):
-                raise BadInput(f"lock token: {problem}")
+            check_scalar("lock token", command.token)
 
     def read_only(self, command: LockCommand) -> bool:
         return type(command) is Holder
@@ -129,14 +129,4 @@ class Lock(Machine[LockState, LockCommand]):
         return "holder", None, None
 
     def command(self, f: str, key: Any, value: Any) -> LockCommand:
-        command: LockCommand
-        if f == "holder":
-            return Holder()
-        if f == "acquire":
-            command = Acquire(value)
-        elif f == "release" and isinstance(value, tuple | list) and len(value) == 2:
-            command = Release(*value)
-        else:
-            raise self.unknown_event(f, key, value)
-        self.validate(command)
-        return command
+        return from_event(self, _OPERATIONS.get(f), (f, key, value))

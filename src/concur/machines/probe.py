@@ -7,6 +7,7 @@ so detects the use of clocks, randomness and I/O.
 
 import copy
 import pickle
+import random
 import sys
 from collections.abc import Callable, Iterable
 from types import FrameType
@@ -18,7 +19,7 @@ from concur._internal.rng import Stream
 from concur.errors import BadInput
 from concur.features import LATEST
 from concur.logs import Log
-from concur.machines.base import Machine, MachineError, result_error
+from concur.machines.base import Machine, MachineError, result_error, short
 from concur.machines.batch import Batch
 from concur.machines.digest import digest_of
 from concur.machines.load import load
@@ -191,7 +192,7 @@ class Probe:
             if len(outcomes) >= 5 and all(isinstance(error, BUG_ERRORS) for error in outcomes):
                 error = outcomes[0]
                 raise Failure(
-                    f"every {kind} raised, first {type(error).__name__}: {error}. "
+                    f"every {kind} raised, first {show(error)}. "
                     "This looks like a bug in apply. To reject a command, raise Refused."
                 )
 
@@ -231,17 +232,13 @@ class Probe:
                 )
 
     def check_completion(self, command: Any, result: Any) -> None:
-        completion = self.machine.completion(command, result)
-        if (
-            not isinstance(completion, tuple)
-            or len(completion) != 3
-            or completion[0] not in ("ok", "fail")
-            or not isinstance(completion[2], str | None)
-        ):
-            raise Failure(
-                f"completion({show(command)}, {show(result)}) gave {show(completion)}. "
-                'Return ("ok" or "fail", value, error or None).'
-            )
+        match completion := self.machine.completion(command, result):
+            case tuple(("ok" | "fail", _, str() | None)):
+                return
+        raise Failure(
+            f"completion({show(command)}, {show(result)}) gave {show(completion)}. "
+            'Return ("ok" or "fail", value, error or None).'
+        )
 
     def check_steps(self, state: Any, command: Any) -> None:
         """Check that a server, which prefers `apply_steps`, gets the outcome of `apply`."""
@@ -276,7 +273,7 @@ class Probe:
             return digest_of(self.machine, state)
         except Exception as error:
             raise Failure(
-                f"digest_items({show(state)}) raised {type(error).__name__}: {error}. It must "
+                f"digest_items({show(state)}) raised {show(error)}. It must "
                 "accept every state, and yield only values that a node may hold."
             ) from None
 
@@ -295,7 +292,7 @@ class Probe:
             data = machine.snapshot(state)
         except Exception as error:
             raise Failure(
-                f"snapshot() {what} raised {type(error).__name__}: {error}. The default takes "
+                f"snapshot() {what} raised {show(error)}. The default takes "
                 "states of concur's values; write snapshot() and restore() for others."
             ) from None
         if not isinstance(data, bytes):
@@ -305,7 +302,7 @@ class Probe:
             again = machine.snapshot(back)
         except Exception as error:
             raise Failure(
-                f"restore() of the snapshot {what} raised {type(error).__name__}: {error}. "
+                f"restore() of the snapshot {what} raised {show(error)}. "
                 "It must accept any result of snapshot() (the default needs the type of the state "
                 "as the return annotation of initial())."
             ) from None
@@ -376,11 +373,10 @@ class Probe:
             ):
                 if freeze(left) == freeze(right):
                     continue
-                claim = (
-                    f"have different key()s, {show(machine.key(a))} and {show(machine.key(b))},"
-                    if forward
-                    else "do not conflict according to conflicts()"
-                )
+                claim = "do not conflict according to conflicts()"
+                if forward:
+                    keys = f"{show(machine.key(a))} and {show(machine.key(b))}"
+                    claim = f"have different key()s, {keys},"
                 fix = "return None from key()" if forward else "return True from conflicts()"
                 raise Failure(
                     f"{show(a)} and {show(b)} {claim} but do not commute: from {show(state)}, "
@@ -424,6 +420,7 @@ _HARMLESS = {
     "posix": ("fspath",),
     "io": ("BytesIO", "StringIO"),
 }
+_BUILTINS = {"id": _ADDRESS, "hash": _ADDRESS, "open": _IO, "input": _IO}
 _DATES = ("now", "utcnow", "today")
 
 
@@ -470,21 +467,12 @@ def hidden_input(function: Callable[..., Any]) -> tuple[str, str] | None:
     owner = getattr(function, "__self__", None)
     module = getattr(function, "__module__", None)
     if isinstance(owner, type):
-        if owner.__module__ == "datetime" and name in _DATES:
-            return f"{owner.__name__}.{name}()", _CLOCK
-        return None
-    if type(owner).__module__ in ("random", "_random"):
-        import random
-
-        if owner is random._inst or isinstance(owner, random.SystemRandom):
-            return f"random.{name}()", _RANDOM
-        return None
-    if module == "builtins":
-        if name in ("id", "hash"):
-            return f"{name}()", _ADDRESS
-        if name in ("open", "input"):
-            return f"{name}()", _IO
-        return None
+        is_clock = owner.__module__ == "datetime" and name in _DATES
+        return (f"{owner.__name__}.{name}()", _CLOCK) if is_clock else None
+    if owner is random._inst or isinstance(owner, random.SystemRandom):
+        return f"random.{name}()", _RANDOM
+    if module == "builtins" and name in _BUILTINS:
+        return f"{name}()", _BUILTINS[name]
     if module not in _MODULES or name in _HARMLESS.get(module, ()):
         return None
     if name in ("urandom", "getrandom"):
@@ -563,8 +551,7 @@ def as_lists(value: Any) -> Any:
 def show(value: Any) -> str:
     if isinstance(value, BaseException):
         return f"{type(value).__name__}: {value}"
-    text = repr(value)
-    return text if len(text) <= 120 else text[:117] + "..."
+    return short(value, 120)
 
 
 def kind_of(command: Any) -> str:

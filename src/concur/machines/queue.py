@@ -10,16 +10,10 @@ from typing import Any
 import msgspec
 
 from concur.errors import BadInput
-from concur.machines.base import (
-    Machine,
-    MachineCommand,
-    MachineError,
-    Refused,
-    Scalar,
-    length_error,
-    scalar_error,
-)
+from concur.machines import base
+from concur.machines.base import Machine, MachineCommand, MachineError, Refused, Scalar
 from concur.machines.digest import entries
+from concur.machines.fields import check_scalar, from_event
 from concur.values import Map
 
 __all__ = ["Dequeue", "Enqueue", "Length", "Peek", "Queue"]
@@ -65,6 +59,7 @@ class Length(MachineCommand, frozen=True):
 
 
 QueueCommand = Enqueue | Dequeue | Peek | Length
+_OPERATIONS = {"enqueue": Enqueue, "dequeue": Dequeue, "peek": Peek, "length": Length}
 
 
 class Items(msgspec.Struct, frozen=True, array_like=True):
@@ -117,13 +112,12 @@ class Queue(Machine[QueueState, QueueCommand]):
         return state.put(name, rest), oldest
 
     def validate(self, command: QueueCommand) -> None:
-        if problem := length_error(command.queue, NAME_LENGTH_MAX):
+        if problem := base.length_error(command.queue, NAME_LENGTH_MAX):
             raise BadInput(f"queue name: {problem}")
         if isinstance(command, Enqueue):
             if command.value is None:
                 raise BadInput("queue value: None, expected a value; None tells that it is empty")
-            if problem := scalar_error(command.value, VALUE_LENGTH_MAX):
-                raise BadInput(f"queue value: {problem}")
+            check_scalar("queue value", command.value, VALUE_LENGTH_MAX)
 
     def may_grow(self, command: QueueCommand) -> bool:
         return isinstance(command, Enqueue)
@@ -151,22 +145,8 @@ class Queue(Machine[QueueState, QueueCommand]):
 
     def command(self, f: str, key: Any, value: Any) -> QueueCommand:
         """Return the command for an event. An event without a key refers to the queue named ""."""
-        command: QueueCommand
-        name = "" if key is None else key
-        if type(name) is not str:
-            raise self.unknown_event(f, key, value)
-        if f == "enqueue":
-            command = Enqueue(name, value)
-        elif f == "dequeue":
-            command = Dequeue(name)
-        elif f == "peek":
-            command = Peek(name)
-        elif f == "length":
-            command = Length(name)
-        else:
-            raise self.unknown_event(f, key, value)
-        self.validate(command)
-        return command
+        kind = _OPERATIONS.get(f) if key is None or type(key) is str else None
+        return from_event(self, kind, (f, key, value), key or "")
 
     def completion(self, command: QueueCommand, result: Any) -> tuple[str, Any, str | None]:
         """Record the enqueued value for an enqueue, and the result for other commands."""

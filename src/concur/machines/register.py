@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 from typing import Any
 
-from concur.errors import BadInput
-from concur.machines.base import Machine, MachineCommand, MachineError, Scalar, same, scalar_error
+from concur.machines.base import Machine, MachineCommand, MachineError, Scalar, same
+from concur.machines.fields import check_scalar, from_event
 
 __all__ = ["Cas", "Read", "Register", "Write"]
 
@@ -30,6 +30,7 @@ class Cas(MachineCommand, frozen=True):
 
 
 RegisterCommand = Read | Write | Cas
+_OPERATIONS = {"read": Read, "write": Write, "cas": Cas}
 
 
 class Register(Machine[Scalar, RegisterCommand]):
@@ -60,8 +61,7 @@ class Register(Machine[Scalar, RegisterCommand]):
             return
         values = (command.value,) if isinstance(command, Write) else (command.old, command.new)
         for value in values:
-            if problem := scalar_error(value, VALUE_LENGTH_MAX):
-                raise BadInput(f"register value: {problem}")
+            check_scalar("register value", value, VALUE_LENGTH_MAX)
 
     def may_grow(self, command: RegisterCommand) -> bool:
         return False
@@ -80,17 +80,7 @@ class Register(Machine[Scalar, RegisterCommand]):
         return "read", None, None
 
     def command(self, f: str, key: Any, value: Any) -> RegisterCommand:
-        command: RegisterCommand
-        if f == "read":
-            return Read()
-        if f == "write":
-            command = Write(value)
-        elif f == "cas" and isinstance(value, tuple | list) and len(value) == 2:
-            command = Cas(*value)
-        else:
-            raise self.unknown_event(f, key, value)
-        self.validate(command)
-        return command
+        return from_event(self, _OPERATIONS.get(f), (f, key, value))
 
     def completion(self, command: RegisterCommand, result: Any) -> tuple[str, Any, str | None]:
         if type(result) is MachineError:

@@ -86,16 +86,13 @@ def _maker(info: inspect.Type, where: str, pools: Pools) -> Draw:
     if isinstance(info, inspect.IntType):
         return _ints(info)
     if isinstance(info, inspect.StrType):
-        return _strings(pools.words, info.min_length or 0, info.max_length)
+        return _strings(pools.words, info)
     if isinstance(info, inspect.BytesType):
-        string = _strings(pools.words, info.min_length or 0, info.max_length)
+        string = _strings(pools.words, info)
         return lambda stream: string(stream).encode("ascii", "replace")
-    if isinstance(info, inspect.LiteralType):
-        literals = tuple(info.values)
-        return lambda stream: stream.choice(literals)
-    if isinstance(info, inspect.EnumType):
-        members = tuple(info.cls)
-        return lambda stream: stream.choice(members)
+    if isinstance(info, inspect.LiteralType | inspect.EnumType):
+        options = tuple(info.cls if isinstance(info, inspect.EnumType) else info.values)
+        return lambda stream: stream.choice(options)
     if isinstance(info, inspect.UnionType):
         return _one_of([_maker(kind, where, pools) for kind in info.types])
     if isinstance(info, inspect.TupleType):
@@ -134,8 +131,5 @@ def _ints(info: inspect.IntType) -> Draw:
     return draw
 
 
-def _strings(words: tuple[str, ...], length_min: int, length_max: int | None) -> Draw:
-    def draw(stream: Stream) -> str:
-        return stream.choice(words).ljust(length_min, "x")[:length_max]
-
-    return draw
+def _strings(words: tuple[str, ...], info: inspect.StrType | inspect.BytesType) -> Draw:
+    return lambda stream: stream.choice(words).ljust(info.min_length or 0, "x")[: info.max_length]

@@ -10,9 +10,9 @@ import msgspec
 from concur._internal.inputs import parse_json
 from concur.errors import BadInput
 from concur.machines import Machine, all_machines, machine
+from concur.machines.base import as_tuples
 from concur.tables.cells import fold, shown
 from concur.tables.text import Text
-from concur.workloads.traces.formats import tuples
 from concur.workloads.traces.initial import ACCESSES, infer_initial
 from concur.workloads.traces.recording import ABSENT, Recording, Row
 
@@ -119,7 +119,7 @@ def _readings(value: Any) -> Iterator[Any]:
     """Yield other readings of a value: text parsed as JSON, and 2.0 (from pandas) as 2."""
     if isinstance(value, str):
         try:
-            value = tuples(parse_json(value, "value"))
+            value = as_tuples(parse_json(value, "value"))
         except BadInput:
             return
         if value is not None:

@@ -8,6 +8,7 @@ from typing import Any
 
 from concur._internal.inputs import parse_json
 from concur.errors import BadInput
+from concur.machines.base import as_tuples
 from concur.machines.kv import KEY_LENGTH_MAX
 from concur.tables.cells import Numbers, heading, shown
 from concur.tables.table import Table
@@ -172,11 +173,11 @@ class Source:
             record = {field: item[name] for field, name in fields if item[name] is not None}
             # A null is a value to write, except in an event or beside a size.
             if "value" in record:
-                record["value"] = tuples(record["value"])
+                record["value"] = as_tuples(record["value"])
             elif not event and "value_bytes" not in record and "value" in dict(fields):
                 record["value"] = None
             if type(record.get("key")) is list:
-                record["key"] = tuples(record["key"])
+                record["key"] = as_tuples(record["key"])
             yield record
 
     def _shape(self, names: list[str], event: bool) -> tuple[list[tuple[str, str]], str]:
@@ -250,11 +251,6 @@ def _is_twitter(cells: list[str]) -> bool:
 def _is_twitter_header(cells: list[str]) -> bool:
     names = [heading(cell)[0] for cell in cells]
     return len(names) == 7 and (names[2], names[3], names[6]) == ("key_size", "value_size", "ttl")
-
-
-def tuples(value: Any) -> Any:
-    """Return a JSON value with its lists as tuples."""
-    return tuple(map(tuples, value)) if isinstance(value, list) else value
 
 
 def whole(name: str, cell: object, most: int, numbers: Numbers) -> int:

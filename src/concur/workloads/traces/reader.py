@@ -5,12 +5,13 @@ from bisect import bisect_right
 from typing import Any, NoReturn
 
 from concur.machines import Machine
+from concur.machines.base import as_tuples
 from concur.machines.kv import VALUE_LENGTH_MAX
 from concur.tables.cells import fold, heading, is_missing, shown
 from concur.tables.text import Malformed, Text
 from concur.tables.times import Times
 from concur.workloads.traces.commands import resolve
-from concur.workloads.traces.formats import Record, Source, tuples, whole
+from concur.workloads.traces.formats import Record, Source, whole
 from concur.workloads.traces.recording import ABSENT, GIVEN, Recording, Row
 
 BYTES_MAX = 256 << 20
@@ -125,7 +126,7 @@ class _Reader:
     def _place(self, region: Any) -> int:
         found = self.found
         if region is not None and not isinstance(region, str | int):
-            raise Malformed(f"region {shown(tuples(region))}, expected text")
+            raise Malformed(f"region {shown(as_tuples(region))}, expected text")
         place = self._spellings.get(region)
         if place is None:
             name = "" if region is None else str(region).strip()
@@ -148,7 +149,7 @@ class _Reader:
             if isinstance(name, float) and name.is_integer():
                 name = int(name)
             if not isinstance(name, str | int):
-                raise Malformed(f"client {shown(tuples(name))}, expected text or a whole number")
+                raise Malformed(f"client {shown(as_tuples(name))}, expected text or a whole number")
             number = self._clients.setdefault((place, type(name), name), number)
         if number == found.senders[place]:
             found.senders[place] += 1
