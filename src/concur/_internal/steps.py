@@ -2,6 +2,7 @@
 
 import gc
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from itertools import islice
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -18,6 +19,27 @@ STEP_ITEMS = 256
 def pages(items: Sequence[T]) -> Iterator[Sequence[T]]:
     """Divide `items` into pages, each of which is small enough for one step."""
     return (items[at : at + STEP_ITEMS] for at in range(0, len(items), STEP_ITEMS))
+
+
+def batched(items: Iterable[T], count: int) -> Iterator[list[T]]:
+    """Divide `items` into lists of `count`, except the last, as `itertools` does in Python 3.12."""
+    rest = iter(items)
+    while batch := list(islice(rest, count)):
+        yield batch
+
+
+def sized_batches(
+    items: Iterable[T], size_of: Callable[[T], int], count: int, size: int
+) -> Iterator[list[T]]:
+    """Like `batched`, but a list also ends with the item that brings it to `size`."""
+    batch, total = [], 0
+    for item in items:
+        batch.append(item)
+        if (total := total + size_of(item)) >= size or len(batch) == count:
+            yield batch
+            batch, total = [], 0
+    if batch:
+        yield batch
 
 
 def map_pages(function: Callable[[Sequence[T]], Iterable[R]], items: Sequence[T]) -> Steps[list[R]]:

@@ -6,10 +6,12 @@ that are lists of rows, and ends with an empty list.
 
 from collections.abc import Callable, Generator, Iterable, Iterator
 from io import BytesIO
+from itertools import chain, islice
 from typing import Any, TypeVar
 
 import msgspec
 
+from concur._internal.steps import sized_batches
 from concur.errors import BadInput
 from concur.messages import decode, encode
 from concur.values import Map
@@ -36,29 +38,16 @@ def joined(pieces: Iterable[bytes]) -> bytes:
     return output.getvalue()
 
 
-def slices(sizes: Iterable[int]) -> Iterator[slice]:
-    """Divide rows of the given sizes into frames."""
-    begin = end = total = 0
-    for end, size in enumerate(sizes, 1):
-        total += size
-        if total >= FRAME_BYTES or end - begin == FRAME_ITEMS:
-            yield slice(begin, end)
-            begin, total = end, 0
-    if begin < end:
-        yield slice(begin, end)
+def in_frames(rows: Iterable[V], size_of: Callable[[V], int]) -> Iterator[list[V]]:
+    """Divide `rows` into frames."""
+    return sized_batches(rows, size_of, FRAME_ITEMS, FRAME_BYTES)
 
 
 def section(rows: Iterable[Any]) -> Iterator[list[Any]]:
     """Yield the frames of a section that holds `rows`."""
-    frame, size = [], 0
-    for number, data in enumerate(map(encode, rows), 1):
-        frame.append(msgspec.Raw(data))
-        size += len(data)
-        if size >= FRAME_BYTES or not number % FRAME_ITEMS:
-            yield frame
-            frame, size = [], 0
-    if frame:
-        yield frame
+    for first in (encoded := map(msgspec.Raw, map(encode, rows))):
+        # A frame also ends at each multiple of `FRAME_ITEMS` rows.
+        yield from in_frames(chain([first], islice(encoded, FRAME_ITEMS - 1)), len)
     yield []
 
 

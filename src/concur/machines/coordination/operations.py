@@ -4,12 +4,12 @@ import heapq
 import operator
 import re
 from collections.abc import Generator, Iterable, Iterator, Sequence
-from itertools import chain, islice
-from typing import Any, TypeVar
+from itertools import chain
+from typing import Any
 
 from msgspec.structs import replace
 
-from concur._internal.steps import Steps, finish
+from concur._internal.steps import Steps, batched, finish
 from concur.machines.base import INT_MAX, INT_MIN, Refused
 from concur.machines.coordination import guarded, history, leases, tree
 from concur.machines.coordination.commands import (
@@ -42,8 +42,6 @@ from concur.machines.coordination.history import (
 from concur.machines.coordination.state import State
 from concur.machines.coordination.tombstones import Tombstone, collect, evict, is_live
 from concur.values import MapDelta
-
-T = TypeVar("T")
 
 RANGE_BYTES_MAX = 4 << 20
 """The size at which a range stops and reports `more`."""
@@ -403,7 +401,8 @@ def scan(state: State, request: Range) -> Generator[None, None, tuple[Iterator[l
         count = state.count(low, high)
     if request.count_only:
         return iter(()), count
-    pages = (list(_filtered_and_sorted(filter(_exists, page), request)) for page in _pages(items))
+    batches = batched(items, STEP_ITEMS)
+    pages = (list(_filtered_and_sorted(filter(_exists, each), request)) for each in batches)
     if request.sort == "key":
         return pages, count
     runs = []
@@ -411,12 +410,7 @@ def scan(state: State, request: Range) -> Generator[None, None, tuple[Iterator[l
         runs.append(page)
         yield
     key = operator.itemgetter(FIELDS[request.sort])
-    return _pages(heapq.merge(*runs, key=key, reverse=request.descending)), count
-
-
-def _pages(values: Iterator[T]) -> Iterator[list[T]]:
-    while page := list(islice(values, STEP_ITEMS)):
-        yield page
+    return batched(heapq.merge(*runs, key=key, reverse=request.descending), STEP_ITEMS), count
 
 
 def has_filter(request: Range) -> bool:
@@ -454,7 +448,7 @@ def _past(
         state.events(events, [(low, high)]) if isinstance(events, Large) else events
         for events in history.since(state.history, revision + 1)
     )
-    for page in _pages(later):
+    for page in batched(later, STEP_ITEMS):
         run = []
         for item, previous in page:
             if within(key := item[0], low, high) and key not in undone:
@@ -477,7 +471,7 @@ def _holds(state: State, compare: Compare) -> Steps[bool]:
     else:
         keys = iter([compare.key] if state.get(compare.key) else [])
     page = None
-    for page in _pages(keys):
+    for page in batched(keys, STEP_ITEMS):
         if not all(holds(state.items[key][field], compare.operand) for key in page):
             return False
         yield

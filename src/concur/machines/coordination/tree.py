@@ -8,9 +8,10 @@ search trees", TODS 2014).
 import heapq
 from bisect import bisect_left, bisect_right
 from collections.abc import Generator, Iterable, Iterator, Sequence
-from itertools import islice
 
 import msgspec
+
+from concur._internal.steps import batched
 
 WIDTH_MAX = 64
 """Maximum number of keys in a node."""
@@ -81,14 +82,14 @@ def _parent(separators: Sequence[bytes], children: Sequence[Tree]) -> Tree:
 
 def build(members: Iterable[tuple[bytes, int]]) -> Generator[None, None, Tree]:
     """Return the tree of sorted (key, weight) pairs, and take a step for each `WIDTH_MAX` nodes."""
-    rest, level = iter(members), []
-    while pairs := tuple(islice(rest, WIDTH_MAX)):
+    level = []
+    for pairs in batched(members, WIDTH_MAX):
         level.append((pairs[0][0], _leaf(*zip(*pairs, strict=True))))
         if len(level) % WIDTH_MAX == 0:
             yield
     while len(level) > 1:
-        nodes, level = iter(level), []
-        while group := tuple(islice(nodes, WIDTH_MAX)):
+        nodes, level = level, []
+        for group in batched(nodes, WIDTH_MAX):
             firsts, children = zip(*group, strict=True)
             level.append((firsts[0], _parent(firsts[1:], children)))
             yield

@@ -15,15 +15,16 @@ Version 1 is one `_Version1` struct, for database 0.
 from array import array
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator
-from operator import add
+from itertools import chain
 from typing import Annotated, Any
 
 import msgspec
 from msgspec.structs import replace
 
 from concur.errors import BadInput
-from concur.machines.frames import FRAME_ITEMS, FrameReader, frame_pieces, slices
+from concur.machines.frames import FRAME_ITEMS, FrameReader, frame_pieces, in_frames
 from concur.machines.redis import values
+from concur.machines.redis.collections import pairs
 from concur.machines.redis.key_table import PAGES, KeyTable, page_of, size_of
 from concur.machines.redis.keyspace import Keyspace, bind, expiry_bucket, with_database
 from concur.machines.redis.pages import Expiring, survey
@@ -128,25 +129,18 @@ def _is_large(value: Collection) -> bool:
 def _frames_of(key: bytes, value: Collection, at_ms: int | None) -> Iterator[Any]:
     for is_order, tree in ((False, value.items), (True, value.order)):
         for at in range(0, len(tree), FRAME_ITEMS):
-            flat = tree.slice(at, at + FRAME_ITEMS)
-            for part in slices(map(add, map(len, flat[::2]), map(len, flat[1::2]))):
-                yield _Pairs(is_order, flat[2 * part.start : 2 * part.stop])
+            some = pairs(tree, range(at, min(at + FRAME_ITEMS, len(tree))))
+            for rows in in_frames(some, lambda pair: len(pair[0]) + len(pair[1])):
+                yield _Pairs(is_order, list(chain.from_iterable(rows)))
     yield _Large(key, replace(value, items=EMPTY, order=EMPTY), at_ms)
-
-
-def _encode_into(encoded: list[Any], key: bytes, value: Value, at_ms: int | None) -> int:
-    encoded.append(msgspec.Raw(encode((key, values.to_encoded(value), at_ms))))
-    return len(encoded[-1])
 
 
 def _frames(state: Keyspace, is_later: bool) -> Iterator[Any]:
     for number, space in ((0, state), *state.databases.items()):
         head = _Lifted if space.lifted else _Database
         yield head(number, space.now_ms, space.horizon, space.watched or Map())
-        numbers = space.values.pages.keys()
-        pages: list[Any] = space.values.pages.get_all(numbers)
-        for part in slices(map(len, pages)):
-            yield _Pages(numbers[part], pages[part])
+        for rows in in_frames(space.values.pages.items(), lambda row: len(row[1])):
+            yield _Pages([at for at, _ in rows], [page for _, page in rows])
         items: list[Any] = []
         for key, value, at_ms in _loose(space):
             if is_later and type(value) is Collection and _is_large(value):
@@ -154,10 +148,8 @@ def _frames(state: Keyspace, is_later: bool) -> Iterator[Any]:
             else:
                 items.append((key, value, at_ms))
         # Encode one frame at a time: a list of all would be another copy of the store.
-        encoded: list[Any] = []
-        for _ in slices(_encode_into(encoded, *item) for item in items):
-            yield _Loose(encoded.copy())
-            encoded.clear()
+        encoded: Any = (msgspec.Raw(encode((k, values.to_encoded(v), at))) for k, v, at in items)
+        yield from map(_Loose, in_frames(encoded, len))
     yield _End(state.shared, state.quota) if state.quota else ("end", state.shared)
 
 
@@ -207,9 +199,9 @@ class _Restored:
             frame, self.trees = _Loose([(frame.key, value, frame.at_ms)]), [EMPTY, EMPTY]
         if isinstance(frame, _Loose):
             items = [(key, values.from_encoded(value), at) for key, value, at in frame.items]
-            pairs = {k: v if at is None else Expiring(v, at) for k, v, at in items}
-            self.loose = self.loose.exchange(pairs)[0]
-            self.size += sum(map(size_of, pairs.values()))
+            stored = {k: v if at is None else Expiring(v, at) for k, v, at in items}
+            self.loose = self.loose.exchange(stored)[0]
+            self.size += sum(map(size_of, stored.values()))
             for key, _, at_ms in frame.items:
                 if at_ms is not None:
                     self._index(at_ms, page_of(key))
@@ -217,9 +209,8 @@ class _Restored:
         self.size += sum(map(len, frame.pages))
         try:
             self.pages = self.pages.exchange(dict(zip(frame.numbers, frame.pages, strict=True)))[0]
-            for number, (count, loose, times) in zip(
-                frame.numbers, map(survey, frame.pages), strict=True
-            ):
+            for number, page in zip(frame.numbers, frame.pages, strict=True):
+                count, loose, times = survey(page)
                 self.count += count
                 self.loose_count += loose
                 for at_ms in times:

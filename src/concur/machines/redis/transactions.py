@@ -19,7 +19,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from concur._internal.steps import Steps, pages
+from concur._internal.steps import Steps, pages, sized_batches
 from concur.errors import BadInput
 from concur.machines.base import LongRunning, Machine, MachineError, Refused, run_steps
 from concur.machines.redis import commands as cmd
@@ -122,22 +122,14 @@ def members_of(machine: _Redis, command: Any) -> list[tuple[int, Any]]:
 
 def pack(calls: Iterable[Call]) -> Steps[tuple[bytes, ...]]:
     """Return `calls` as the pages of a long transaction."""
-    packed, page, size = [], list[Call](), 0
-    for call in calls:
-        if size >= _PAGE_BYTES or len(page) == _PAGE_CALLS:
-            packed.append((yield from _compressed(page)))
-            page, size = [], 0
-        page.append(call)
-        size += len(call[0])
-    return (*packed, (yield from _compressed(page)))
-
-
-def _compressed(calls: list[Call]) -> Steps[bytes]:
-    data, stream, parts = encode(cmd.ExecIf(tuple(calls))), zlib.compressobj(1), []
-    for at in range(0, len(data), _PAGE_BYTES):
-        parts.append(stream.compress(data[at : at + _PAGE_BYTES]))
-        yield
-    return b"".join([*parts, stream.flush()])
+    packed = []
+    for page in sized_batches(calls, lambda call: len(call[0]), _PAGE_CALLS, _PAGE_BYTES):
+        data, stream, parts = encode(cmd.ExecIf(tuple(page))), zlib.compressobj(1), []
+        for at in range(0, len(data), _PAGE_BYTES):
+            parts.append(stream.compress(data[at : at + _PAGE_BYTES]))
+            yield
+        packed.append(b"".join([*parts, stream.flush()]))
+    return tuple(packed)
 
 
 def _unpack(packed: Iterable[bytes]) -> Iterator[Sequence[Call]]:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from concur._internal.steps import sized_batches
 from concur.machines import Refused
 from concur.machines.coordination import Range, State
 from concur.machines.coordination.commands import Item
@@ -30,16 +31,7 @@ TOO_LARGE = errors.Error(
 
 def in_parts(values: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
     """Split `values` into lists that are quick to encode."""
-    part: list[T] = []
-    size = 0
-    for value in values:
-        part.append(value)
-        size += size_of(value)
-        if size >= PART_BYTES or len(part) == PART_ITEMS:
-            yield part
-            part, size = [], 0
-    if part:
-        yield part
+    return sized_batches(values, size_of, PART_ITEMS, PART_BYTES)
 
 
 def serve_range(gateway: "Gateway", call: Call, command: Range, state: State) -> Iterator[None]:
