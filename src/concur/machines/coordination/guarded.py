@@ -3,14 +3,8 @@
 from typing import Any
 
 from concur.machines.base import INT_MAX
-from concur.machines.coordination.commands import (
-    REQUEST_BYTES_MAX,
-    Compare,
-    Put,
-    Range,
-    Txn,
-    prefix_end,
-)
+from concur.machines.coordination import commands
+from concur.machines.coordination.commands import Compare, Put, Range, Txn, prefix_end
 
 ABORT = (Range(b"\0", revision=INT_MAX),)
 """A branch that has its whole command refused with `FUTURE_REVISION`, however deep it is nested."""
@@ -48,7 +42,7 @@ def is_valid(command: Txn) -> bool:
         return False
     put, low, high = found
     size = len(put.key) + len(put.value or b"") + len(low) + len(high)
-    return bool(put.key) and size < REQUEST_BYTES_MAX // 4
+    return bool(put.key) and size < commands.REQUEST_BYTES_MAX // 4
 
 
 def result_of(command: Any, revision: int) -> Any:

@@ -1,6 +1,6 @@
 """`Coordination`: the state machine beneath the embedded store and its recipes."""
 
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Iterator
 from io import BytesIO
 from typing import Any, Protocol, get_args, runtime_checkable
 
@@ -71,10 +71,8 @@ class Coordination(Machine[State, c.Command]):
         return state
 
     def apply(self, state: State, command: c.Command) -> tuple[State, Any]:
-        is_put = type(command) is c.Put or (
-            type(command) is c.Txn and command.then == guarded.ABORT
-        )
-        if is_put and (after := put_all(state, (command,))) is not None:
+        is_guarded = type(command) is c.Txn and command.then == guarded.ABORT
+        if (type(command) is c.Put or is_guarded) and (after := put_all(state, (command,))):
             return after, guarded.result_of(command, after.revision)
         if isinstance(command, c.Changes):
             return state, history.changes(state.history, command, state.limits, state.events)
@@ -140,9 +138,7 @@ class Coordination(Machine[State, c.Command]):
     def restore(self, data: bytes) -> State:
         return finish(self.restore_steps(BytesIO(data).read, len(data)))
 
-    def restore_steps(
-        self, read: Callable[[int], bytes], size: int
-    ) -> Generator[None, None, State]:
+    def restore_steps(self, read: Callable[[int], bytes], size: int) -> Steps[State]:
         reader = FrameReader(f"{self.name} snapshot", read, size)
         state = yield from from_frames(reader)
         reader.expect_end()

@@ -3,7 +3,7 @@
 import heapq
 import operator
 import re
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Any
 
@@ -11,31 +11,13 @@ from msgspec.structs import replace
 
 from concur._internal.steps import Steps, batched, finish
 from concur.machines.base import INT_MAX, INT_MIN, Refused
+from concur.machines.coordination import commands as c
 from concur.machines.coordination import guarded, history, leases, tree
-from concur.machines.coordination.commands import (
-    COMPACTED,
-    FIELDS,
-    FUTURE_REVISION,
-    KEY_NOT_FOUND,
-    NO_SPACE,
-    Add,
-    Append,
-    Compare,
-    Delete,
-    Item,
-    Operation,
-    Put,
-    Range,
-    Txn,
-    numbered,
-    upper_bound,
-    within,
-)
+from concur.machines.coordination.commands import Item, Put, Range, Txn, upper_bound, within
 from concur.machines.coordination.history import (
     ITEM_BYTES,
     WEIGHT_LIMIT,
     Large,
-    Revision,
     tree_weight,
     weight,
 )
@@ -73,7 +55,7 @@ def put_all(state: State, puts: Iterable[Any]) -> State | None:
     revision, items, keys, size = state.revision, state.items, state.keys, state.size
     size_max, stones = state.limits.store_bytes, state.tombstones
     written: dict[bytes, Item] = {}
-    revisions: list[tuple[Revision, int]] = []
+    revisions: list[tuple[history.Revision, int]] = []
     for put in puts:
         if type(put) is not Put and (guard := guarded.unwrap(put)):
             put, low, high = guard
@@ -115,7 +97,7 @@ def _collected(state: State, writes: int) -> State:
     return replace(state, items=items, leases=table, tombstones=stones)
 
 
-def execute(state: State, operation: Operation) -> tuple[State, Any]:
+def execute(state: State, operation: c.Operation) -> tuple[State, Any]:
     """Return the state after `operation`, and its result."""
     if isinstance(operation, Txn):
         return finish(execute_steps(state, operation))
@@ -161,7 +143,7 @@ class Transaction:
         if self._is_txn and self._writes_leased and growth <= RESERVE_GROWTH_BYTES_MAX:
             size_max += RESERVE_BYTES
         if growth > 0 and self.size > size_max:
-            raise Refused(NO_SPACE)
+            raise Refused(c.NO_SPACE)
         parts: list[Any] = []
         size, limits = self._cut_bytes, before.limits
         for key, old in self._changed.items():
@@ -178,20 +160,20 @@ class Transaction:
         )
         return _collected(after, self._writes)
 
-    def run(self, operation: Operation) -> Any:
+    def run(self, operation: c.Operation) -> Any:
         """Execute `operation` and return its result."""
         if isinstance(operation, Range):
             return self._range(operation)
         if isinstance(operation, Put):
             return self._put(operation)
-        if isinstance(operation, Delete):
+        if isinstance(operation, c.Delete):
             return self._delete(operation)
-        if isinstance(operation, Add):
+        if isinstance(operation, c.Add):
             total = self._add(operation.key, operation.amount)
             return self.revision, total
-        if isinstance(operation, Append):
+        if isinstance(operation, c.Append):
             number = self._add(operation.key, 1)
-            self._write(numbered(operation.key, number), operation.value, operation.lease)
+            self._write(c.numbered(operation.key, number), operation.value, operation.lease)
             return self.revision, number
         return finish(self.run_steps(operation))
 
@@ -213,7 +195,7 @@ class Transaction:
         value, lease = put.value, put.lease
         if value is None or lease is None:
             if old is None:
-                raise Refused(KEY_NOT_FOUND)
+                raise Refused(c.KEY_NOT_FOUND)
             value, lease = old[1] if value is None else value, old[5] if lease is None else lease
         self._write(put.key, value, lease)
         if not put.previous:
@@ -221,7 +203,7 @@ class Transaction:
         self._respond(weight(old))
         return self.revision, old
 
-    def _delete(self, delete: Delete) -> tuple[int, int, tuple[Item, ...]]:
+    def _delete(self, delete: c.Delete) -> tuple[int, int, tuple[Item, ...]]:
         low, high, view = delete.key, upper_bound(delete.key, delete.end), self._view()
         if not delete.end:
             deleted = self.erase(low) if view.get(low) else ()
@@ -253,9 +235,8 @@ class Transaction:
         if old and self.stones.unswept and not is_live(self.stones, old):
             if key not in self._changed and self.before.get(key):
                 raise _Overlap
-            self.stones, self.items, self.leases = evict(
-                self.stones, self.items, self.leases, [old]
-            )
+            evicted = evict(self.stones, self.items, self.leases, [old])
+            self.stones, self.items, self.leases = evicted
             old = None
         self._changed.setdefault(key, old)
         _, _, created, _, version, old_lease = old or (key, b"", revision, 0, 0, 0)
@@ -386,7 +367,7 @@ class Transaction:
             raise Refused(f"response exceeds {RESPONSE_BYTES_MAX >> 20} MiB; request fewer values")
 
 
-def scan(state: State, request: Range) -> Generator[None, None, tuple[Iterator[list[Item]], int]]:
+def scan(state: State, request: Range) -> Steps[tuple[Iterator[list[Item]], int]]:
     """Return the items of a range in pages, and its count. Steps and pages take little time each.
 
     The caller applies `limit` and `keys_only`. A page may be empty. Raises Refused.
@@ -409,7 +390,7 @@ def scan(state: State, request: Range) -> Generator[None, None, tuple[Iterator[l
     for page in pages:
         runs.append(page)
         yield
-    key = operator.itemgetter(FIELDS[request.sort])
+    key = operator.itemgetter(c.FIELDS[request.sort])
     return batched(heapq.merge(*runs, key=key, reverse=request.descending), STEP_ITEMS), count
 
 
@@ -428,20 +409,22 @@ def _filtered_and_sorted(items: Iterable[Item], request: Range) -> Iterable[Item
         )
     if request.sort == "key":
         return items
-    return sorted(items, key=operator.itemgetter(FIELDS[request.sort]), reverse=request.descending)
+    return sorted(
+        items, key=operator.itemgetter(c.FIELDS[request.sort]), reverse=request.descending
+    )
 
 
 def _past(
     state: State, revision: int, low: bytes, high: bytes | None, reverse: bool
-) -> Generator[None, None, tuple[Iterator[Item], int]]:
+) -> Steps[tuple[Iterator[Item], int]]:
     """Return the items of a key range at `revision`, in key order, and their number, in steps.
 
     A key that has changed since also appears with version 0, so that no item is long in coming.
     """
     if revision > state.revision:
-        raise Refused(FUTURE_REVISION)
+        raise Refused(c.FUTURE_REVISION)
     if revision < min(state.history.compacted, state.revision):
-        raise Refused(COMPACTED)
+        raise Refused(c.COMPACTED)
     undone: set[bytes] = set()
     count, restored = state.count(low, high), []
     later = chain.from_iterable(
@@ -464,8 +447,8 @@ def _past(
     return heapq.merge(current, *restored, reverse=reverse), count
 
 
-def _holds(state: State, compare: Compare) -> Steps[bool]:
-    holds, field = _OPERATORS[compare.operator], FIELDS[compare.target]
+def _holds(state: State, compare: c.Compare) -> Steps[bool]:
+    holds, field = _OPERATORS[compare.operator], c.FIELDS[compare.target]
     if compare.end:
         keys = state.walk(compare.key, upper_bound(compare.key, compare.end))
     else:

@@ -11,13 +11,13 @@ the limits, and is used only by a store that has one.
 """
 
 from collections import deque
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain, islice, repeat
 from typing import Annotated, Any
 
 import msgspec
 
-from concur._internal.steps import finish
+from concur._internal.steps import Steps, finish
 from concur.features import QUOTAS
 from concur.machines.coordination import history, tree
 from concur.machines.coordination.commands import Item
@@ -83,9 +83,7 @@ def _linked(state: State, revisions: list[tuple[Event, ...]]) -> Iterator[tuple[
         undone[key] = previous
 
 
-def _read_events(
-    reader: FrameReader, format: int, items: Map[bytes, Item]
-) -> Generator[None, None, deque[Event]]:
+def _read_events(reader: FrameReader, format: int, items: Map[bytes, Item]) -> Steps[deque[Event]]:
     """Return the events of the history, oldest first."""
     events: deque[Event] = deque()
     undone: dict[bytes, Item | None] = {}
@@ -109,7 +107,7 @@ def _nodes(node: Tree) -> Iterator[tuple[int, tuple[bytes, ...], int]]:
     yield node.size, node.keys, len(node.children)
 
 
-def from_frames(reader: FrameReader) -> Generator[None, None, State]:
+def from_frames(reader: FrameReader) -> Steps[State]:
     """The inverse of `to_frames`, in steps. Raises BadInput."""
     format = reader.expect_format(FORMAT, 2, 1)
     revision, _, _, size, marks, (clock_ms, last_id, _, _), limits = reader.frame(_Head)
@@ -163,11 +161,11 @@ def _taken(queue: deque[Any], count: int) -> Iterator[Any]:
     return (queue.popleft() for _ in range(min(count, len(queue))))
 
 
-def _index(items: deque[Item]) -> Generator[None, None, Tree]:
+def _index(items: deque[Item]) -> Steps[Tree]:
     return tree.build((item[0], history.tree_weight(item)) for item in _taken(items, len(items)))
 
 
-def _read_trees(reader: FrameReader) -> Generator[None, None, list[Tree]]:
+def _read_trees(reader: FrameReader) -> Steps[list[Tree]]:
     stack: list[Tree] = []
     for rows in reader.section(tuple[int, tuple[bytes, ...], _Count]):
         for size, keys, count in rows:
@@ -180,7 +178,7 @@ def _read_trees(reader: FrameReader) -> Generator[None, None, list[Tree]]:
 
 def _read_history(
     reader: FrameReader, events: deque[Event], stones: list[Tombstone]
-) -> Generator[None, None, tuple[tuple[Chunk, ...], tuple[Revision, ...]]]:
+) -> Steps[tuple[tuple[Chunk, ...], tuple[Revision, ...]]]:
     """Return the closed chunks and the tail, and add their tombstones to `stones`."""
     revisions: list[Revision] = []
     for rows in reader.section(_Count):
@@ -198,7 +196,7 @@ def _read_history(
     return tuple(chunks), tuple(unused)
 
 
-def _large(events: Iterable[Event], stones: list[Tombstone]) -> Generator[None, None, Large]:
+def _large(events: Iterable[Event], stones: list[Tombstone]) -> Steps[Large]:
     """Return a large revision, with a tombstone for each long run of deletions in key order."""
     parts: list[Event | int] = []
     run: deque[Item] = deque()

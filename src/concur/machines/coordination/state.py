@@ -1,5 +1,7 @@
 """The state of the coordination machine."""
 
+import heapq
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -56,8 +58,24 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     def events(
         self, revision: Revision, spans: Sequence[Span] = ((b"", None),), by_key: bool = False
     ) -> Iterator[Event]:
-        """Iterate over the events of a revision of the history, as `tombstones.events` does."""
-        return tombstones.events(self.tombstones, self.items, revision, spans, by_key)
+        """Iterate over the events of `revision` in the sorted `spans`, in order or by key."""
+
+        def deletions(number: int) -> Iterator[Event]:
+            stone = self.tombstones.numbered(number)
+            for span in spans:
+                for key in tree.walk_all(stone.keys, *span):
+                    previous = stone.items.get(key) or self.items[key]
+                    yield (key, b"", 0, stone.revision, 0, 0), previous
+
+        parts = revision.parts if isinstance(revision, history.Large) else revision
+        bounds = [bound for span in spans for bound in span if bound is not None]
+        wanted = [p for p in parts if isinstance(p, int) or bisect_right(bounds, p[0][0]) & 1]
+        if by_key:
+            singles = sorted([part for part in wanted if not isinstance(part, int)])
+            yield from heapq.merge(singles, *[deletions(p) for p in wanted if isinstance(p, int)])
+            return
+        for part in wanted:
+            yield from deletions(part) if isinstance(part, int) else (part,)
 
     def count_events(self, start: int, low: bytes, high: bytes | None) -> int:
         """Estimate the events from revision `start` on that a read of `[low, high)` visits.
@@ -73,7 +91,7 @@ class State(msgspec.Struct, frozen=True, array_like=True):
                 continue
             count += len(last.parts)
             for number in [part for part in last.parts if isinstance(part, int)]:
-                trees = (stones.swept + stones.unswept)[number - stones.first].keys
+                trees = stones.numbered(number).keys
                 count += sum([tree.count(each, low, high) for each in trees])
         return count
 

@@ -10,9 +10,7 @@ writes pay for the rest, a slice at a time:
 None of this shows in a result, a digest or a snapshot, so replicas need not agree on it.
 """
 
-import heapq
-from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from itertools import islice
 from typing import NamedTuple
 
@@ -21,7 +19,7 @@ from msgspec.structs import replace
 
 from concur.machines.coordination import leases, tree
 from concur.machines.coordination.commands import Item, within
-from concur.machines.coordination.history import WEIGHT_LIMIT, Event, Large, Revision, Span
+from concur.machines.coordination.history import WEIGHT_LIMIT, Span
 from concur.machines.coordination.leases import Leases
 from concur.machines.coordination.tree import Tree
 from concur.values import Map, MapDelta
@@ -64,6 +62,9 @@ class Tombstones(NamedTuple):
     @property
     def next_number(self) -> int:
         return self.first + len(self.swept) + len(self.unswept)
+
+    def numbered(self, number: int) -> Tombstone:
+        return (self.swept + self.unswept)[number - self.first]
 
 
 def is_live(stones: Tombstones, item: Item) -> bool:
@@ -118,29 +119,3 @@ def _free_slice(stones: Tombstones) -> Tombstones:
     trees = (left, *stone.keys[1:]) if left.size else stone.keys[1:]
     stone = replace(stone, keys=trees, items=stone.items.patch(MapDelta((), keys)))
     return stones._replace(swept=(stone, *rest))
-
-
-def events(
-    stones: Tombstones,
-    items: Map[bytes, Item],
-    revision: Revision,
-    spans: Sequence[Span] = ((b"", None),),
-    by_key: bool = False,
-) -> Iterator[Event]:
-    """Iterate over the events of a revision in the sorted `spans`, as they happened or by key."""
-
-    def deletions(number: int) -> Iterator[Event]:
-        stone = (stones.swept + stones.unswept)[number - stones.first]
-        for span in spans:
-            for key in tree.walk_all(stone.keys, *span):
-                yield (key, b"", 0, stone.revision, 0, 0), stone.items.get(key) or items[key]
-
-    parts = revision.parts if isinstance(revision, Large) else revision
-    bounds = [bound for span in spans for bound in span if bound is not None]
-    wanted = [p for p in parts if isinstance(p, int) or bisect_right(bounds, p[0][0]) & 1]
-    if by_key:
-        singles = sorted([part for part in wanted if not isinstance(part, int)])
-        yield from heapq.merge(singles, *[deletions(p) for p in wanted if isinstance(p, int)])
-        return
-    for part in wanted:
-        yield from deletions(part) if isinstance(part, int) else (part,)

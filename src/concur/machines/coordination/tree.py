@@ -7,11 +7,11 @@ search trees", TODS 2014).
 
 import heapq
 from bisect import bisect_left, bisect_right
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
-from concur._internal.steps import batched
+from concur._internal.steps import Steps, batched
 
 WIDTH_MAX = 64
 """Maximum number of keys in a node."""
@@ -80,7 +80,7 @@ def _parent(separators: Sequence[bytes], children: Sequence[Tree]) -> Tree:
     return Tree(sum([child.size for child in below]), tuple(keys), tuple(below), tuple(weights))
 
 
-def build(members: Iterable[tuple[bytes, int]]) -> Generator[None, None, Tree]:
+def build(members: Iterable[tuple[bytes, int]]) -> Steps[Tree]:
     """Return the tree of sorted (key, weight) pairs, and take a step for each `WIDTH_MAX` nodes."""
     level = []
     for pairs in batched(members, WIDTH_MAX):

@@ -139,7 +139,9 @@ def _frames(state: Keyspace, is_later: bool) -> Iterator[Any]:
     for number, space in ((0, state), *state.databases.items()):
         head = _Lifted if space.lifted else _Database
         yield head(number, space.now_ms, space.horizon, space.watched or Map())
-        for rows in in_frames(space.values.pages.items(), lambda row: len(row[1])):
+        numbers = space.values.pages.keys()
+        pages: list[Any] = space.values.pages.get_all(numbers)
+        for rows in in_frames(zip(numbers, pages, strict=True), lambda row: len(row[1])):
             yield _Pages([at for at, _ in rows], [page for _, page in rows])
         items: list[Any] = []
         for key, value, at_ms in _loose(space):

@@ -6,6 +6,7 @@ compressed and how long it is, and ends a call with the trailer `grpc-status`.
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
@@ -93,14 +94,12 @@ class GrpcCall(Call):
             message = quote(error.message, _UNESCAPED, errors="replace").encode()
             status = (b"grpc-status", b"%d" % error.code), (b"grpc-message", message)
         connection = self.connection
-        try:
+        with suppress(ngh2.NGH2Error):
             if self._responded:
                 connection.http.send_trailers(self.id, status)
             else:
                 connection.http.send_response(self.id, _HEADERS + status, end_stream=True)
-        except ngh2.NGH2Error:
-            return
-        connection.flush_soon()
+            connection.flush_soon()
 
     def close(self) -> None:
         if self.open:
@@ -183,11 +182,9 @@ class GrpcConnection(Connection):
             self._on_data(call.id, b"", True)
 
     def _refuse_plain_request(self, id: int) -> None:
-        try:
+        with suppress(ngh2.NGH2Error):
             self.http.send_response(id, ((b":status", b"415"), (b"content-type", b"text/plain")))
             self.http.send_data(id, b"HTTP/2 is for gRPC; send JSON in HTTP/1.1\n", end_stream=True)
-        except ngh2.NGH2Error:
-            return
 
     def _on_data(self, id: int, data: bytes, half_closed: bool) -> None:
         if (call := self.calls.get(id)) is None:
@@ -265,7 +262,7 @@ class GrpcConnection(Connection):
             raise errors.invalid(f"malformed {call.method.request.DESCRIPTOR.name}") from None
 
     def write(self) -> int:
-        http = self.http
+        http, queued = self.http, self.http.queued_body_size
         if not self.paused:
             try:
                 data = http.data_to_send(WRITE_BYTES)
@@ -282,12 +279,9 @@ class GrpcConnection(Connection):
                 self._read(call)
             if http.want_write and data:
                 self.flush_soon()
-            elif not http.want_read or (self._closing and not (self.calls or self._queued())):
+            elif not http.want_read or (self._closing and not (self.calls or queued())):
                 self.transport.close()
-        return self._queued() + self.unparsed_bytes
-
-    def _queued(self) -> int:
-        return self.http.queued_body_size()
+        return queued() + self.unparsed_bytes
 
     def shut_down(self) -> None:
         self._closing = True

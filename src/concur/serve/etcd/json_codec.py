@@ -8,13 +8,13 @@ enumeration and invalid characters of base64, and so execute another request tha
 import binascii
 import json
 import re
-from base64 import b64decode, b64encode
+from base64 import b64decode
 from collections.abc import Iterator, Sequence
 from functools import cache
 from typing import Any
 
 import msgspec
-from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.json_format import MessageToDict
 
 from concur.serve.etcd.errors import invalid
 
@@ -45,27 +45,9 @@ class JsonCodec:
         return (b'%b,"%b":[' % (head[:-1], field.encode()), *separated[1:], b"]}")
 
 
-def to_plain(message: Any) -> dict[str, Any]:
+def to_plain(message: Any) -> Any:
     """Return `message` as a value for a JSON encoder."""
-    return {
-        field.name: [_plain(field, each) for each in value]
-        if field.is_repeated
-        else _plain(field, value)
-        for field, value in message.ListFields()
-    }
-
-
-def _plain(field: Any, value: Any) -> Any:
-    match field.type:
-        case FieldDescriptor.TYPE_BYTES:
-            return b64encode(value).decode()
-        case FieldDescriptor.TYPE_INT64 | FieldDescriptor.TYPE_UINT64:
-            return str(value)
-        case FieldDescriptor.TYPE_MESSAGE:
-            return to_plain(value)
-        case FieldDescriptor.TYPE_ENUM:
-            return field.enum_type.values_by_number[value].name
-    return value
+    return MessageToDict(message, preserving_proto_field_name=True)
 
 
 def parse(body: bytes, kind: Any) -> Iterator[Any]:
