@@ -119,12 +119,9 @@ def open_text(file: IO[bytes], where: str, line_bytes_max: int = LINE_BYTES_MAX)
 def open_unpacked(path: str, where: str) -> Iterator[IO[bytes]]:
     """Open a file, and unpack it while it is read if it is gzip. Raises OSError or BadInput."""
     with open(path, "rb") as file:
+        is_packed = file.peek(2)[:2] == b"\x1f\x8b"
         try:
-            yield (
-                cast(IO[bytes], gzip.GzipFile(fileobj=file))
-                if file.peek(2)[:2] == b"\x1f\x8b"
-                else file
-            )
+            yield cast(IO[bytes], gzip.GzipFile(fileobj=file)) if is_packed else file
         except (EOFError, gzip.BadGzipFile, zlib.error):
             raise BadInput(f"{where}: damaged or cut short, expected a whole gzip file") from None
 

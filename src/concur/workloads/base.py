@@ -138,17 +138,13 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         plain_fields(self)
         self.require("think_s", 0 <= self.think_s <= DURATION_S_MAX, "0 or more seconds")
-        self.require(
-            "rate_total",
-            self.rate is None or self.rate_total is None,
-            "either rate (for each client) or rate_total (for all clients), not both",
-        )
+        one_rate = "either rate (for each client) or rate_total (for all clients), not both"
+        self.require("rate_total", self.rate is None or self.rate_total is None, one_rate)
         for parameter, most in (("rate", RATE_MAX), ("rate_total", RATE_TOTAL_MAX)):
             if (rate := getattr(self, parameter)) is not None:
                 self.require(parameter, 0 < rate <= most, f"commands/s above 0, at most {most:g}")
-                self.require(
-                    "think_s", self.think_s == 0, f"0 in an open loop (`{parameter}` is set)"
-                )
+                no_think = f"0 in an open loop (`{parameter}` is set)"
+                self.require("think_s", self.think_s == 0, no_think)
         self.require("flood", 1 <= self.flood <= RATE_MAX, f"a factor from 1 to {RATE_MAX:g}")
         self.require("flood_clients", self.flood_clients >= 1, "at least 1")
         if self.flood == 1:
@@ -167,10 +163,11 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
     def require(self, parameter: str, condition: bool, expected: str) -> None:
         """Unless `condition` holds, raise BadInput with `parameter`'s value and `expected`."""
         if not condition:
-            raise BadInput(
-                f"workload {self.name}: {parameter}={getattr(self, parameter)!r}, "
-                f"expected {expected}"
-            )
+            given = f"{parameter}={getattr(self, parameter)!r}"
+            raise BadInput(f"workload {self.name}: {given}, expected {expected}")
+
+    def _require_range(self, parameter: str, least: int, most: int) -> None:
+        self.require(parameter, least <= getattr(self, parameter) <= most, f"{least} to {most}")
 
     def require_no_rate(self, why: str) -> None:
         """Raise BadInput if `rate` or `rate_total` is given."""
@@ -256,11 +253,8 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
 
     def what(self) -> str:
         """Return the part of `describe` that covers the commands and their parameters."""
-        given = [
-            f"{field}={getattr(self, field)}"
-            for field in self.__struct_fields__
-            if field not in Workload.__struct_fields__
-        ]
+        own = [field for field in self.__struct_fields__ if field not in Workload.__struct_fields__]
+        given = [f"{field}={getattr(self, field)}" for field in own]
         return f"{self.summary} ({', '.join(given)})" if given else self.summary
 
 
@@ -283,22 +277,45 @@ class UniqueValues:
         return f"{self._prefix}{self._count}".ljust(self._size, "-")
 
 
+class PresetScript(ClientScript):
+    """Base class of the presets' scripts. All built-in machines encode their results alike."""
+
+    _decode = staticmethod(KeyValue().decode_result)
+
+    def __init__(self, workload: Workload, index: int, clients: int, seed: int) -> None:
+        super().__init__(workload, index, clients, seed)
+        self._workload, self._index = workload, index
+
+
+class WritingScript(PresetScript):
+    """A script that writes unique values."""
+
+    def __init__(self, workload: "WritingWorkload", index: int, clients: int, seed: int) -> None:
+        super().__init__(workload, index, clients, seed)
+        self._values = UniqueValues(index, workload.value_bytes)
+        self._seen: dict[Any, Any] = {}  # the last known value of each key, for the next cas
+        self._reading: Any = None  # the key of the last command, if that was a read
+
+    def _note_read(self, result: bytes | None) -> None:
+        if self._reading is not None and result is not None:
+            self._seen[self._reading] = self._decode(result)
+        self._reading = None
+
+
 class WritingWorkload(Workload, frozen=True, kw_only=True):
     """Base class of workloads that write values of `value_bytes` bytes."""
 
     value_bytes: int = 16
 
     def check(self) -> None:
-        self.require(
-            "value_bytes", 1 <= self.value_bytes <= VALUE_LENGTH_MAX, f"1 to {VALUE_LENGTH_MAX}"
-        )
+        self._require_range("value_bytes", 1, VALUE_LENGTH_MAX)
 
     def require_share(self, *parameters: str) -> None:
         for parameter in parameters:
             self.require(parameter, 0 <= getattr(self, parameter) <= 1, "a share from 0 to 1")
 
     def require_keys(self, parameter: str = "keys") -> None:
-        self.require(parameter, 1 <= getattr(self, parameter) <= KEYS_MAX, f"1 to {KEYS_MAX}")
+        self._require_range(parameter, 1, KEYS_MAX)
 
 
 def threshold(share: float) -> int:

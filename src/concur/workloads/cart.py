@@ -3,16 +3,13 @@
 from typing import Any
 
 from concur.machines.versioned import Get, Put
-from concur.workloads.base import ClientScript, Workload
+from concur.workloads.base import PresetScript, Workload
 
 
-class CartScript(ClientScript):
-    __slots__ = ("_added", "_decode", "_index", "_reading", "_workload")
-
-    def __init__(self, workload: "Cart", index: int, clients: int, seed: int) -> None:
-        super().__init__(workload, index, clients, seed)
-        self._decode = workload.machine().decode_result
-        self._workload, self._index, self._added, self._reading = workload, index, 0, ""
+class CartScript(PresetScript):
+    _workload: "Cart"
+    _added = 0
+    _reading = ""
 
     def choose(self, result: bytes | None) -> Any:
         key, self._reading = self._reading, ""
@@ -49,4 +46,4 @@ class Cart(Workload, frozen=True, kw_only=True):
 
     def check(self) -> None:
         for name in ("carts", "additions"):
-            self.require(name, 1 <= getattr(self, name) <= 1_000_000, "1 to 1000000")
+            self._require_range(name, 1, 1_000_000)

@@ -6,18 +6,15 @@ from concur._internal.rng import Stream
 from concur.base import Protocol
 from concur.machines import Machine, all_machines, machine
 from concur.machines.sampling import Pools, Sampler
-from concur.workloads.base import ClientScript, UniqueValues, WritingWorkload
+from concur.workloads.base import WritingScript, WritingWorkload
 
 
-class CommandScript(ClientScript):
-    __slots__ = ("_kinds", "_round", "_sampler")
-
+class CommandScript(WritingScript):
     def __init__(self, workload: "EveryCommand", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
-        values = UniqueValues(index, workload.value_bytes)
 
         def value(stream: Stream) -> str | None:
-            return None if stream.chance(workload.deletes) else values.next()
+            return None if stream.chance(workload.deletes) else self._values.next()
 
         # Numerals are also valid as amounts, scores and ids.
         pools = Pools(tuple(map(str, range(workload.keys))), value)
@@ -68,7 +65,7 @@ class EveryCommand(WritingWorkload, frozen=True, kw_only=True):
         super().check()
         names = [each.name for each in all_machines()]
         self.require("of", self.of in names, f"one of {', '.join(names)}")
-        self.require("keys", 2 <= self.keys <= 1000, "2 to 1000")
+        self._require_range("keys", 2, 1000)
         self.require("deletes", 0 <= self.deletes <= 0.5, "a share from 0 to 0.5")
         self.command_types()
 

@@ -16,23 +16,12 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache
 from typing import Any, Literal
 
+from concur._internal.plural import listed
 from concur._internal.rng import Stream
-from concur.machines.kv import (
-    KEY_LENGTH_MAX,
-    SCAN_LIMIT_MAX,
-    Append,
-    Cas,
-    Delete,
-    Get,
-    KeyValue,
-    Put,
-    Scan,
-)
-from concur.workloads.base import KEYS_MAX, ClientScript, UniqueValues, WritingWorkload, threshold
+from concur.machines.kv import KEY_LENGTH_MAX, SCAN_LIMIT_MAX, Append, Cas, Delete, Get, Put, Scan
+from concur.workloads import base
+from concur.workloads.base import KEYS_MAX, WritingScript, WritingWorkload, threshold
 from concur.workloads.tables import zipf
-
-_decode_result = KeyValue().decode_result
-
 
 KEY_BYTES_MIN = 9
 """Length of an unpadded key: "k" and eight digits."""
@@ -52,35 +41,19 @@ def _names(keys: int, scrambled: bool, key_bytes: int = KEY_BYTES_MIN) -> tuple[
     return tuple(key_name(number, key_bytes) for number in numbers)
 
 
-class MixScript(ClientScript):
-    __slots__ = (
-        "_clients",
-        "_index",
-        "_inserted",
-        "_key_bytes",
-        "_keys",
-        "_kinds_below",
-        "_latest",
-        "_modify",
-        "_names",
-        "_rank",
-        "_scan",
-        "_values",
-        "_written",
-    )
+class MixScript(WritingScript):
+    _workload: "Mix"
 
     def __init__(self, workload: "Mix", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
         stream = self._stream
-        self._values = UniqueValues(index, workload.value_bytes)
-        self._index, self._clients, self._keys = index, clients, workload.keys
+        self._clients, self._keys = clients, workload.keys
         self._latest = workload.keys_drawn == "latest"
         if workload.keys_drawn == "uniform":
             keys = workload.keys
             self._rank: Callable[[], int] = lambda: next(stream) * keys >> 32
         else:
             self._rank = zipf(stream, workload.keys, repr(workload.zipf))
-        self._key_bytes = workload.key_bytes
         scrambled = workload.keys_drawn == "zipf" and workload.scrambled
         self._names = _names(workload.keys, scrambled, workload.key_bytes)
         # Rank of the next record that this client must write before it starts the mix.
@@ -92,13 +65,12 @@ class MixScript(ClientScript):
         self._kinds_below = tuple(map(threshold, shares))
         self._inserted = 0  # by this client
         self._modify: str | None = None
-        self._scan = workload.scan_limit_max
 
     def choose(self, result: bytes | None) -> Any:
         if self._modify is not None:  # the second half of a read-modify-write
             key, self._modify = self._modify, None
             if result is not None:
-                return Cas(key, _decode_result(result), self._values.next())
+                return Cas(key, self._decode(result), self._values.next())
         if self._written < self._keys:
             key = self._names[self._written]
             self._written += self._clients
@@ -112,9 +84,9 @@ class MixScript(ClientScript):
         if kind < insert:
             number = self._keys + self._inserted * self._clients + self._index
             self._inserted += 1
-            return Put(key_name(number, self._key_bytes), self._values.next())
+            return Put(key_name(number, self._workload.key_bytes), self._values.next())
         if kind < scan:
-            return Scan(self._key(), 1 + (next(self._stream) * self._scan >> 32))
+            return Scan(self._key(), 1 + (next(self._stream) * self._workload.scan_limit_max >> 32))
         if kind < delete:
             return Delete(self._key())
         self._modify = self._key()
@@ -124,7 +96,7 @@ class MixScript(ClientScript):
         if self._latest:
             # Estimate the newest key by assuming that all clients insert as often as this one.
             newest = self._keys + self._inserted * self._clients - 1
-            return key_name(newest - self._rank(), self._key_bytes)
+            return key_name(newest - self._rank(), self._workload.key_bytes)
         return self._names[self._rank()]
 
 
@@ -189,26 +161,15 @@ class Mix(WritingWorkload, frozen=True, kw_only=True):
         super().check()
         self.require_share(*SHARES)
         self.require_keys()
-        self.require(
-            "key_bytes",
-            KEY_BYTES_MIN <= self.key_bytes <= KEY_LENGTH_MAX,
-            f"{KEY_BYTES_MIN} to {KEY_LENGTH_MAX}",
-        )
-        self.require(
-            "written_first",
-            not self.written_first or self.keys_drawn != "latest",
-            "false where the latest records are drawn",
-        )
+        self._require_range("key_bytes", KEY_BYTES_MIN, KEY_LENGTH_MAX)
+        if self.keys_drawn == "latest":
+            expected = "false where the latest records are drawn"
+            self.require("written_first", not self.written_first, expected)
         self.require("zipf", 0 < self.zipf <= 10, "an exponent above 0, at most 10")
-        self.require(
-            "scan_limit_max", 1 <= self.scan_limit_max <= SCAN_LIMIT_MAX, f"1 to {SCAN_LIMIT_MAX}"
-        )
+        self._require_range("scan_limit_max", 1, SCAN_LIMIT_MAX)
         total = sum(getattr(self, kind) for kind in SHARES)
-        self.require(
-            "reads",
-            abs(total - 1) < 1e-9,
-            f"{', '.join(SHARES[:-1])} and {SHARES[-1]} that add up to 1, not {total:g}",
-        )
+        expected = f"{listed(SHARES)} that add up to 1, not {total:g}"
+        self.require("reads", abs(total - 1) < 1e-9, expected)
         if self.modifies:
             self.require_no_rate("a read-modify-write waits for its read")
 
@@ -223,9 +184,7 @@ class Mix(WritingWorkload, frozen=True, kw_only=True):
         return tuple(kind for kind, share in shares.items() if share)
 
     def what(self) -> str:
-        shares = [
-            f"{getattr(self, kind) * 100:g}% {kind}" for kind in SHARES if getattr(self, kind)
-        ]
+        shares = [f"{share * 100:g}% {kind}" for kind in SHARES if (share := getattr(self, kind))]
         drawn: str = self.keys_drawn
         if drawn != "uniform":
             drawn += f" {self.zipf:g}"
@@ -238,7 +197,7 @@ class Mix(WritingWorkload, frozen=True, kw_only=True):
     def preload(self) -> Iterator[Any]:
         if self.written_first:
             return iter(())
-        values = UniqueValues("preload", self.value_bytes)
+        values = base.UniqueValues("preload", self.value_bytes)
         return (Put(key_name(number, self.key_bytes), values.next()) for number in range(self.keys))
 
     def notes(self) -> tuple[str, ...]:
@@ -264,12 +223,9 @@ class Mix(WritingWorkload, frozen=True, kw_only=True):
         return tuple(notes)
 
 
-class HotKeyScript(ClientScript):
-    __slots__ = ("_conflict", "_private", "_reads", "_values")
-
+class HotKeyScript(WritingScript):
     def __init__(self, workload: "HotKey", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
-        self._values = UniqueValues(index, workload.value_bytes)
         self._conflict = threshold(workload.conflict)
         self._reads = threshold(workload.reads)
         self._private = f"private-{index}"
@@ -311,27 +267,19 @@ class HotKey(WritingWorkload, frozen=True, kw_only=True):
         return Get, Put
 
 
-class MixedScript(ClientScript):
-    __slots__ = ("_names", "_pending", "_seen", "_values")
-
+class MixedScript(WritingScript):
     def __init__(self, workload: "Mixed", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
-        self._values = UniqueValues(index, workload.value_bytes)
         self._names = _names(workload.keys, False)
-        self._seen: dict[str, Any] = {}  # last known value of each key, for the next cas
-        self._pending: str | None = None
 
     def choose(self, result: bytes | None) -> Any:
-        if self._pending is not None:
-            if result is not None:
-                self._seen[self._pending] = _decode_result(result)
-            self._pending = None
+        self._note_read(result)
         stream = self._stream
         names = self._names
         key = names[next(stream) * len(names) >> 32]
         kind = next(stream) * 100 >> 32
         if kind < 35:
-            self._pending = key
+            self._reading = key
             return Get(key)
         if kind < 90:
             value = self._values.next()

@@ -6,35 +6,26 @@ from typing import Any
 
 from concur._internal.rng import Stream
 from concur.errors import BadInput
-from concur.machines import Machine, MachineError, counter, lock, queue, register
+from concur.machines import Machine, counter, lock, queue, register
 from concur.machines.load import load
 from concur.machines.sampling import Sampler
-from concur.workloads.base import ClientScript, UniqueValues, Workload, WritingWorkload
+from concur.workloads.base import PresetScript, Workload, WritingScript, WritingWorkload
 
 
-class RegisterScript(ClientScript):
-    __slots__ = ("_decode", "_pending", "_plain", "_seen", "_values")
-
-    def __init__(self, workload: "RegisterMix", index: int, clients: int, seed: int) -> None:
-        super().__init__(workload, index, clients, seed)
-        self._values = UniqueValues(index, workload.value_bytes)
-        self._decode = workload.machine().decode_result
-        self._plain = workload.plain
-        self._seen: Any = None
-        self._pending = False
+class RegisterScript(WritingScript):
+    _workload: "RegisterMix"
 
     def choose(self, result: bytes | None) -> Any:
-        if self._pending and result is not None:
-            self._seen = self._decode(result)
+        self._note_read(result)
         kind = next(self._stream) * 100 >> 32
-        self._pending = kind < 50
         if kind < 50:
+            self._reading = "register"
             return register.Read()
         value = self._values.next()
-        if kind < 80 or self._plain:
-            self._seen = value
+        if kind < 80 or self._workload.plain:
+            self._seen["register"] = value
             return register.Write(value)
-        return register.Cas(self._seen, value)
+        return register.Cas(self._seen.get("register"), value)
 
 
 class RegisterMix(WritingWorkload, frozen=True, kw_only=True):
@@ -60,18 +51,14 @@ class RegisterMix(WritingWorkload, frozen=True, kw_only=True):
         return (register.Read, register.Write) if self.plain else super().command_types()
 
 
-class CounterScript(ClientScript):
-    __slots__ = ("_amount",)
-
-    def __init__(self, workload: "CounterMix", index: int, clients: int, seed: int) -> None:
-        super().__init__(workload, index, clients, seed)
-        self._amount = workload.amount_max
+class CounterScript(PresetScript):
+    _workload: "CounterMix"
 
     def choose(self, result: bytes | None) -> Any:
         kind = next(self._stream) * 100 >> 32
         if kind < 20:
             return counter.Read()
-        amount = 1 + (next(self._stream) * self._amount >> 32)
+        amount = 1 + (next(self._stream) * self._workload.amount_max >> 32)
         return counter.Add(amount) if kind < 60 else counter.FetchAdd(amount)
 
 
@@ -96,37 +83,23 @@ class CounterMix(Workload, frozen=True, kw_only=True):
         self.require("amount_max", 1 <= self.amount_max <= counter.AMOUNT_MAX, "1 or more")
 
 
-class LockScript(ClientScript):
+class LockScript(PresetScript):
     """Tries to acquire the lock, then releases it. After a lost reply, queries the holder."""
 
-    __slots__ = ("_decode", "_owner", "_pending")
-
-    def __init__(self, workload: "LockCycle", index: int, clients: int, seed: int) -> None:
-        super().__init__(workload, index, clients, seed)
-        self._decode = workload.machine().decode_result
-        self._owner = f"client-{index}"
-        self._pending = ""
+    _last: Any = None
 
     def choose(self, result: bytes | None) -> Any:
-        pending, self._pending = self._pending, "acquire"
-        if result is None:
-            if pending:
-                self._pending = "holder"
-                return lock.Holder()
-            return lock.Acquire(self._owner)
-        reply = self._decode(result)
-        if isinstance(reply, MachineError):
-            reply = None
-        if pending == "acquire" and reply is not None:
-            self._pending = "release"
-            return lock.Release(self._owner, reply)
-        if pending == "holder" and reply is not None and reply[0] == self._owner:
-            self._pending = "release"
-            return lock.Release(self._owner, reply[1])
-        if next(self._stream) * 4 >> 32 == 0:
-            self._pending = "holder"
-            return lock.Holder()
-        return lock.Acquire(self._owner)
+        owner = f"client-{self._index}"
+        match self._last, result and self._decode(result):
+            case _ if result is None:
+                self._last = lock.Acquire(owner) if self._last is None else lock.Holder()
+            case lock.Acquire(), int(token):
+                self._last = lock.Release(owner, token)
+            case lock.Holder(), (holder, token) if holder == owner:
+                self._last = lock.Release(owner, token)
+            case _:
+                self._last = lock.Acquire(owner) if next(self._stream) * 4 >> 32 else lock.Holder()
+        return self._last
 
 
 class LockCycle(Workload, frozen=True, kw_only=True):
@@ -146,16 +119,11 @@ class LockCycle(Workload, frozen=True, kw_only=True):
     needs_results = True
 
 
-class QueueScript(ClientScript):
-    __slots__ = ("_queues", "_values")
-
-    def __init__(self, workload: "QueueMix", index: int, clients: int, seed: int) -> None:
-        super().__init__(workload, index, clients, seed)
-        self._values = UniqueValues(index, workload.value_bytes)
-        self._queues = workload.queues
+class QueueScript(WritingScript):
+    _workload: "QueueMix"
 
     def choose(self, result: bytes | None) -> Any:
-        name = f"queue-{1 + (next(self._stream) * self._queues >> 32)}"
+        name = f"queue-{1 + (next(self._stream) * self._workload.queues >> 32)}"
         kind = next(self._stream) * 100 >> 32
         if kind < 40:
             return queue.Enqueue(name, self._values.next())
@@ -190,9 +158,7 @@ class QueueMix(WritingWorkload, frozen=True, kw_only=True):
         self.require_keys("queues")
 
 
-class DrawnScript(ClientScript):
-    __slots__ = ("_sampler",)
-
+class DrawnScript(PresetScript):
     def __init__(self, workload: "Drawn", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
         self._sampler = Sampler(workload.machine())

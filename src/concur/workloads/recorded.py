@@ -39,8 +39,6 @@ RECEIVED: dict[tuple[Any, ...], Recording] = {}
 
 
 class RecordedScript(ClientScript):
-    __slots__ = ("_at", "_machine", "_positions", "_recording", "_repeat", "_speed")
-
     def __init__(self, workload: "Recorded", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
         self._recording = workload.recording()
@@ -112,15 +110,11 @@ class Recorded(Workload, frozen=True, kw_only=True):
 
     def check(self) -> None:
         self.require_no_rate("a file has its own times, see `speed`")
-        self.require(
-            "speed", 0 < self.speed <= SPEED_MAX, f"a factor above 0, at most {SPEED_MAX:g}"
-        )
-        self.require(
-            "first",
-            self.first is None or 1 <= self.first <= OPERATIONS_MAX,
-            f"1 to {OPERATIONS_MAX}",
-        )
-        self.require("repeat", 1 <= self.repeat <= OPERATIONS_MAX, f"1 to {OPERATIONS_MAX}")
+        expected = f"a factor above 0, at most {SPEED_MAX:g}"
+        self.require("speed", 0 < self.speed <= SPEED_MAX, expected)
+        if self.first is not None:
+            self._require_range("first", 1, OPERATIONS_MAX)
+        self._require_range("repeat", 1, OPERATIONS_MAX)
         found = self.recording()
         msgspec.structs.force_setattr(self, "digest", found.digest)
         msgspec.structs.force_setattr(self, "sorted_rows", found.sorted_rows)
@@ -164,25 +158,23 @@ class Recorded(Workload, frozen=True, kw_only=True):
         """Return the file's requests. Raises BadInput if it is unreadable or has changed."""
         if (received := RECEIVED.get((self.file, self.first, self.digest))) is not None:
             return received
-        target = (machine(self.of) if self.of else None) if isinstance(self.of, str) else self.of
-        return self._read(target)
+        return self._read(self._row_machine() if self.of else None)
 
     def _read(self, target: Machine[Any, Any] | None) -> Recording:
+        where = f"workload file {self.file}"
         try:
             status = os.stat(self.file)
         except (OSError, ValueError) as error:
             why = getattr(error, "strerror", None) or "a bad name"
-            raise BadInput(
-                f"workload file {self.file}: {why}, expected a file of operations"
-            ) from None
+            raise BadInput(f"{where}: {why}, expected a file of operations") from None
         if not stat.S_ISREG(status.st_mode):
-            raise BadInput(f"workload file {self.file}: not a regular file, expected a trace")
+            raise BadInput(f"{where}: not a regular file, expected a trace")
         version = (status.st_dev, status.st_ino, status.st_mtime_ns, status.st_size)
         found = _recording(self.file, version, self, target)
         if self.digest and self.digest != found.digest:
             raise BadInput(
-                f"workload file {self.file}: changed since the run (its digest is "
-                f"{found.digest[:12]}), expected the original file ({self.digest[:12]})"
+                f"{where}: changed since the run (its digest is {found.digest[:12]}), expected the "
+                f"original file ({self.digest[:12]})"
             )
         return found
 
@@ -232,22 +224,16 @@ def _recording(
     first, read = trace.first, trace.first and max(trace.first, trace.sorted_rows)
     found = _cache.get((path, version, first, read, target))
     if found is None:
-        where = f"workload {path}" if isinstance(version, str) else f"workload file {path}"
+        where = f"workload {path}" if (is_text := type(version) is str) else f"workload file {path}"
+        opened = io.BytesIO(str(version).encode()) if is_text else open_unpacked(path, where)
         try:
-            with (
-                io.BytesIO(version.encode())
-                if isinstance(version, str)
-                else open_unpacked(path, where) as f,
-                open_text(f, where, LINE_BYTES_MAX) as text,
-            ):
+            with opened as file, open_text(file, where, LINE_BYTES_MAX) as text:
                 found = read_trace(text, path, target, read, OPERATIONS_MAX, first)
         except OSError as error:
             raise BadInput(f"{where}: {error.strerror}, expected a file of operations") from None
         # Later calls name the machine that this one chose, and must not read the file again.
-        for key in (
-            target,
-            target if target and target.name == found.machine else machine(found.machine),
-        ):
+        chosen = target if target and target.name == found.machine else machine(found.machine)
+        for key in (target, chosen):
             _cache[path, version, first, read, key] = found
         for old in list(_cache)[:-_CACHED_MAX]:
             _cache.pop(old, None)

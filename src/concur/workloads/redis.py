@@ -3,33 +3,23 @@
 from typing import Any
 
 from concur.machines import redis
-from concur.workloads.base import ClientScript, UniqueValues, WritingWorkload
+from concur.workloads.base import WritingScript, WritingWorkload
 
 
-class RedisScript(ClientScript):
-    __slots__ = ("_decode", "_keys", "_pending", "_plain", "_seen", "_values")
-
-    def __init__(self, workload: "RedisMix", index: int, clients: int, seed: int) -> None:
-        super().__init__(workload, index, clients, seed)
-        self._values = UniqueValues(index, workload.value_bytes)
-        self._decode = workload.machine().decode_result
-        self._keys, self._plain = workload.keys, workload.plain
-        self._seen: dict[bytes, Any] = {}  # last known value of each key, for the next cas
-        self._pending: bytes | None = None
+class RedisScript(WritingScript):
+    _workload: "RedisMix"
 
     def choose(self, result: bytes | None) -> Any:
-        if self._pending is not None and result is not None:
-            self._seen[self._pending] = self._decode(result)
-        self._pending = None
-        number = 1 + (next(self._stream) * self._keys >> 32)
+        self._note_read(result)
+        number = 1 + (next(self._stream) * self._workload.keys >> 32)
         kind = next(self._stream) * 100 >> 32
         key = b"key-%d" % number
-        if self._plain:
+        if self._workload.plain:
             return redis.Get(key) if kind < 50 else redis.Set(key, self._values.next().encode())
         if kind < 20:
             return redis.IncrBy(b"counter-%d" % number, 1 + kind % 3)
         if kind < 50:
-            self._pending = key
+            self._reading = key
             return redis.Get(key)
         if kind >= 90:
             self._seen[key] = None
@@ -100,16 +90,12 @@ def _queue_commands(a: bytes, b: bytes, item: bytes, draw: int) -> tuple[Any, ..
     )
 
 
-class RedisQueuesScript(ClientScript):
-    __slots__ = ("_keys", "_values")
-
-    def __init__(self, workload: "RedisQueues", index: int, clients: int, seed: int) -> None:
-        super().__init__(workload, index, clients, seed)
-        self._values, self._keys = UniqueValues(index, workload.value_bytes), workload.keys
+class RedisQueuesScript(WritingScript):
+    _workload: "RedisQueues"
 
     def choose(self, result: bytes | None) -> Any:
         stream = self._stream
-        a, b = (b"%d" % (1 + (next(stream) * self._keys >> 32)) for _ in range(2))
+        a, b = (b"%d" % (1 + (next(stream) * self._workload.keys >> 32)) for _ in range(2))
         return stream.choice(_queue_commands(a, b, self._values.next().encode(), next(stream)))
 
 

@@ -4,24 +4,22 @@ from typing import Any
 
 from concur.machines import transactions
 from concur.machines.transactions import ReadOnly, ReadWrite, Write, WriteOnly, transaction
-from concur.workloads.base import ClientScript, UniqueValues, WritingWorkload, threshold
+from concur.workloads.base import WritingScript, WritingWorkload, threshold
 from concur.workloads.tables import zipf
 
 ZIPF_MAX = 2.0
 """With more skew, drawing the distinct keys of one transaction takes too many attempts."""
 
 
-class TransactionScript(ClientScript):
-    __slots__ = ("_mix", "_rank", "_values")
+class TransactionScript(WritingScript):
+    _workload: "TransactionMix"
 
     def __init__(self, workload: "TransactionMix", index: int, clients: int, seed: int) -> None:
         super().__init__(workload, index, clients, seed)
-        self._mix = workload
         self._rank = zipf(self._stream, workload.keys, repr(workload.zipf))
-        self._values = UniqueValues(index, workload.value_bytes)
 
     def choose(self, result: bytes | None) -> Any:
-        mix, draw = self._mix, next(self._stream)
+        mix, draw = self._workload, next(self._stream)
         if draw < threshold(mix.reads):
             return ReadOnly(self._keys(mix.read_keys))
         if draw < threshold(mix.reads + mix.writes):
@@ -71,13 +69,13 @@ class TransactionMix(WritingWorkload, frozen=True, kw_only=True):
 
     def check(self) -> None:
         length_max, most = transactions.VALUE_LENGTH_MAX, min(self.keys, transactions.KEYS_MAX)
-        self.require("value_bytes", 1 <= self.value_bytes <= length_max, f"1 to {length_max}")
+        self._require_range("value_bytes", 1, length_max)
         self.require_share("reads", "writes")
         left = 1 - self.reads
         self.require("writes", self.writes <= left + 1e-9, f"at most 1 - reads, {left:g}")
         self.require_keys()
         for name in ("read_keys", "write_keys"):
-            self.require(name, 1 <= getattr(self, name) <= most, f"1 to {most}")
+            self._require_range(name, 1, most)
         self.require("zipf", 0 <= self.zipf <= ZIPF_MAX, f"0 to {ZIPF_MAX:g}")
 
     def machine(self) -> transactions.Transactions:

@@ -5,7 +5,7 @@ from contextlib import suppress
 from difflib import get_close_matches
 from typing import Any
 
-import msgspec
+from msgspec.structs import replace
 
 from concur._internal.inputs import parse_json
 from concur.errors import BadInput
@@ -67,11 +67,11 @@ def resolve(
     valueless = ours and not misspelled and all(row.size == ABSENT for row in found.rows)
     for position, row in enumerate(found.rows):
         if (f := spelled.get(row.f, row.f)) != row.f:
-            row = found.rows[position] = msgspec.structs.replace(row, f=f)
+            row = found.rows[position] = replace(row, f=f)
         if type(row.key) is int and ours and target.name == "kv":
-            row = found.rows[position] = msgspec.structs.replace(row, key=str(row.key))
+            row = found.rows[position] = replace(row, key=str(row.key))
         if valueless and f in _WRITES:
-            found.rows[position] = msgspec.structs.replace(row, size=VALUE_BYTES)
+            found.rows[position] = replace(row, size=VALUE_BYTES)
             text.note(f"no values; writing {VALUE_BYTES} bytes each (add a column value_bytes)")
         if complaint := _check(found, position, target):
             raise BadInput(f"{text.at(lines[position])}: {complaint}")
@@ -87,9 +87,7 @@ def resolve(
 def _note_unused(rows: Iterable[Row], field: str, target: Machine[Any, Any], text: Text) -> None:
     """Note each operation whose command is the same without the row's key, or its value."""
     for f, row in {row.f: row for row in rows}.items():
-        bare = (
-            Row(f, None, row.value, row.size) if field == "key" else Row(f, row.key, None, ABSENT)
-        )
+        bare = replace(row, key=None) if field == "key" else Row(f, row.key, None, ABSENT)
         with suppress(Exception):  # a user's machine may reject the missing field in any way
             if bare.command(0, target) == row.command(0, target):
                 text.note(f"ignored the {field}s of {f}, which takes none")
@@ -106,12 +104,10 @@ def _check(found: Recording, position: int, target: Machine[Any, Any]) -> str:
     except BadInput as error:
         complaint = str(error)
     for value in _readings(row.value):
-        found.rows[position] = msgspec.structs.replace(row, value=value)
-        try:
+        found.rows[position] = replace(row, value=value)
+        with suppress(BadInput):
             target.encode(found.command(position, target))
             return ""
-        except BadInput:
-            pass
     return _explain(row, target) or complaint
 
 
@@ -136,11 +132,8 @@ def _spellings(names: Iterable[str], target: Machine[Any, Any], synonyms: bool) 
     """Return the machine's operation for each name that has one."""
     exact = _operations(target)
     folded = (_KV_SYNONYMS if synonyms else {}) | {fold(name): name for name in exact}
-    return {
-        name: name if name in exact else folded[fold(name)]
-        for name in names
-        if fold(name) in folded
-    }
+    known = [name for name in names if fold(name) in folded]
+    return {name: name if name in exact else folded[fold(name)] for name in known}
 
 
 def _choose(names: list[str], keyed: bool) -> Machine[Any, Any] | None:

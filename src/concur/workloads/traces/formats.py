@@ -20,16 +20,10 @@ Record = dict[str, Any]
 """One request, by field: f, key, value, value_bytes, time, client, region. Any may be absent."""
 
 _TWITTER = {
-    "get": "get",
-    "gets": "get",
-    "set": "put",
-    "replace": "put",
-    "cas": "put",
-    "incr": "put",
-    "decr": "put",
+    **dict.fromkeys(("get", "gets"), "get"),
+    **dict.fromkeys(("set", "replace", "cas", "incr", "decr"), "put"),
+    **dict.fromkeys(("append", "prepend"), "append"),
     "add": "cas",
-    "append": "append",
-    "prepend": "append",
     "delete": "delete",
 }
 """The operations of Twitter's traces, and those that replace them."""
@@ -89,19 +83,13 @@ class Source:
         numeric = [positions[field] for field in ("time", "value_bytes") if field in positions]
         sample = (row[at] for row in table.preview for at in numeric if at < len(row))
         self.numbers = Numbers(sample, table.separator, self.text.note)
-        unnamed = [at for at, name in enumerate(header) if not name]
-        width = len(header)
-        optional = {*unnamed, positions.get("value"), positions.get("value_bytes")}
-        needed = 1 + max(at for at in range(width) if at not in optional)
-        fields = list(positions.items())
-        return self._rows(table, fields, needed if table.positional else width, event)
+        return self._rows(table, positions, event)
 
-    def _rows(
-        self, table: Table, fields: list[tuple[str, int]], needed: int, event: int
-    ) -> Iterator[Record]:
-        width = len(table.header)
+    def _rows(self, table: Table, positions: dict[str, int], event: int) -> Iterator[Record]:
+        width, strip = len(table.header), _strips(table, positions["f"])
         unnamed = [at for at, name in enumerate(table.header) if not name]
-        strip = _strips(table, dict(fields)["f"])
+        optional = {*unnamed, positions.get("value"), positions.get("value_bytes")}
+        needed = 1 + max(set(range(width)) - optional) if table.positional else width
         for cells in table.rows(strip=strip):
             if len(cells) != width:  # with all its cells, a row may be about the key "#tag"
                 if cells[0][:2] == "# " or (len(cells) == 1 and is_decoration(cells[0])):
@@ -112,7 +100,7 @@ class Source:
             if unnamed and any(cells[at].strip() for at in unnamed):
                 self.text.note("ignored a column without a name")
             if event < 0 or self._is_invocation(cells[event].strip()):
-                yield {field: cells[at] for field, at in fields if cells[at]}
+                yield {field: cells[at] for field, at in positions.items() if cells[at]}
 
     def _event_column(self, table: Table, names: list[str]) -> int:
         """Return the column `type` of a table that is a history, or -1."""
