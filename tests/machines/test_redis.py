@@ -488,3 +488,8 @@ def test_a_plain_history_can_be_checked_against_kv(model: str) -> None:
     held_against = machine("redis") if model == "redis" else model
     assert check(recorded(*PLAIN), held_against).valid is True  # type: ignore[arg-type]
     assert check(recorded(*PLAIN, lie=lie), held_against).valid is False  # type: ignore[arg-type]
+
+
+def test_an_event_with_a_number_in_place_of_its_fields_is_bad_input() -> None:
+    with pytest.raises(BadInput, match="event 'cas'"):
+        machine("redis").command("cas", b"k", 1)
