@@ -14,6 +14,12 @@ PATTERNS_MAX = 256
 """Number of compiled patterns to cache."""
 
 
+_MEMBER = re.compile(rb"\\(.)|([^\]])(?:-(.))?", re.DOTALL)
+"""A member of a character class: an escaped character, or a character that may begin a range."""
+_TOKEN = re.compile(rb"\[(?P<not>\^?)(?P<members>(?:%b)*)\]?|\\?." % _MEMBER.pattern, re.DOTALL)
+"""A class, which extends to the end of the pattern if it is not closed, or one character."""
+
+
 class Glob:
     """A compiled glob pattern."""
 
@@ -64,44 +70,20 @@ def _cost(character: bytes) -> int:
 def _segments(pattern: bytes) -> list[list[bytes]]:
     """Split a pattern at its stars into segments, each a list of single-character regexes."""
     segments: list[list[bytes]] = [[]]
-    at = 0
-    while at < len(pattern):
-        char = pattern[at : at + 1]
-        at += 1
-        if char == b"*":
+    for token in _TOKEN.finditer(pattern):
+        if token[0] == b"*":
             segments.append([])
-        elif char == b"?":
-            segments[-1].append(b".")
-        elif char == b"[":
-            expression, at = _character_class(pattern, at)
-            segments[-1].append(expression)
+        elif token["members"] is not None:
+            segments[-1].append(_character_class(token["members"], bool(token["not"])))
         else:
-            if char == b"\\" and at < len(pattern):
-                char = pattern[at : at + 1]
-                at += 1
-            segments[-1].append(re.escape(char))
+            segments[-1].append(b"." if token[0] == b"?" else re.escape(token[0][-1:]))
     return segments
 
 
-def _character_class(pattern: bytes, at: int) -> tuple[bytes, int]:
-    """Parse the character class that starts at `at`, just after `[`.
-
-    Return its regex and the position after it. An unclosed class extends to the end of the pattern.
-    """
-    negated = pattern[at : at + 1] == b"^"
-    at += negated
-    ranges = b""
-    while at < len(pattern) and pattern[at : at + 1] != b"]":
-        if pattern[at : at + 1] == b"\\" and at + 1 < len(pattern):
-            at += 1
-            low = high = pattern[at]
-        elif pattern[at + 1 : at + 2] == b"-" and at + 2 < len(pattern):
-            low, high = sorted((pattern[at], pattern[at + 2]))
-            at += 2
-        else:
-            low = high = pattern[at]
-        at += 1
-        ranges += b"\\x%02x-\\x%02x" % (low, high)
-    if not ranges:
-        return (b"." if negated else b"(?!)"), at + 1
-    return b"[" + b"^" * negated + ranges + b"]", at + 1
+def _character_class(members: bytes, negated: bool) -> bytes:
+    """Return the regex of a class. As in Redis, a range may name its ends in either order."""
+    if not members:
+        return b"." if negated else b"(?!)"
+    ends = map(b"".join, _MEMBER.findall(members))
+    ranges = [b"\\x%02x-\\x%02x" % (min(each), max(each)) for each in ends]
+    return b"[" + b"^" * negated + b"".join(ranges) + b"]"
