@@ -14,13 +14,7 @@ from concur.machines.base import INT_MAX, INT_MIN, Refused
 from concur.machines.coordination import commands as c
 from concur.machines.coordination import guarded, history, leases, tree
 from concur.machines.coordination.commands import Item, Put, Range, Txn, upper_bound, within
-from concur.machines.coordination.history import (
-    ITEM_BYTES,
-    WEIGHT_LIMIT,
-    Large,
-    tree_weight,
-    weight,
-)
+from concur.machines.coordination.history import ITEM_BYTES, WEIGHT_LIMIT, tree_weight, weight
 from concur.machines.coordination.state import State
 from concur.machines.coordination.tombstones import Tombstone, collect, evict, is_live
 from concur.values import MapDelta
@@ -153,7 +147,7 @@ class Transaction:
                 parts.append((new := self.items.get(key) or (key, b"", 0, revision, 0, 0), old))
                 size += weight(new) + weight(old)
         large = self._cut_bytes or len(parts) > history.LARGE
-        events = Large(tuple(parts)) if large else tuple(parts)
+        events = history.Large(tuple(parts)) if large else tuple(parts)
         past = history.record(before.history, [(events, size)], limits)
         after = State(
             revision, self.items, self.keys, self.size, past, self.leases, limits, self.stones
@@ -335,19 +329,14 @@ class Transaction:
     # --- reads ------------------------------------------------------------------------------------
 
     def _range(self, request: Range) -> tuple[int, tuple[Item, ...], int, bool]:
-        low, high = request.key, upper_bound(request.key, request.end)
-        reverse = request.descending and request.sort == "key"
         items: Iterable[Item]
-        if request.revision > 0:
-            items, count = finish(_past(self.before, request.revision, low, high, reverse))
+        if request.revision > 0 or request.end:
+            state = self.before if request.revision > 0 else self._view()
+            items, count = finish(_select(state, request))
             items = filter(_exists, items)
-        elif not request.end:
-            item = self._get(low)
-            items, count = ((item,), 1) if item else ((), 0)
         else:
-            view = self._view()
-            items = map(self.items.__getitem__, view.walk(low, high, reverse))
-            count = view.count(low, high)
+            item = self._get(request.key)
+            items, count = ((item,), 1) if item else ((), 0)
         if request.count_only:
             return self.revision, (), count, False
         found: list[Item] = []
@@ -372,14 +361,7 @@ def scan(state: State, request: Range) -> Steps[tuple[Iterator[list[Item]], int]
 
     The caller applies `limit` and `keys_only`. A page may be empty. Raises Refused.
     """
-    low, high = request.key, upper_bound(request.key, request.end)
-    reverse = request.descending and request.sort == "key"
-    items: Iterator[Item]
-    if request.revision > 0:
-        items, count = yield from _past(state, request.revision, low, high, reverse)
-    else:
-        items = map(state.items.__getitem__, state.walk(low, high, reverse))
-        count = state.count(low, high)
+    items, count = yield from _select(state, request)
     if request.count_only:
         return iter(()), count
     batches = batched(items, STEP_ITEMS)
@@ -414,21 +396,24 @@ def _filtered_and_sorted(items: Iterable[Item], request: Range) -> Iterable[Item
     )
 
 
-def _past(
-    state: State, revision: int, low: bytes, high: bytes | None, reverse: bool
-) -> Steps[tuple[Iterator[Item], int]]:
-    """Return the items of a key range at `revision`, in key order, and their number, in steps.
+def _select(state: State, request: Range) -> Steps[tuple[Iterator[Item], int]]:
+    """Return the items of a key range at its revision, in key order, and their number, in steps.
 
     A key that has changed since also appears with version 0, so that no item is long in coming.
     """
+    low, high = request.key, upper_bound(request.key, request.end)
+    reverse = request.descending and request.sort == "key"
+    keys, count = state.walk(low, high, reverse), state.count(low, high)
+    if (revision := request.revision) <= 0:
+        return map(state.items.__getitem__, keys), count
     if revision > state.revision:
         raise Refused(c.FUTURE_REVISION)
     if revision < min(state.history.compacted, state.revision):
         raise Refused(c.COMPACTED)
     undone: set[bytes] = set()
-    count, restored = state.count(low, high), []
+    restored = []
     later = chain.from_iterable(
-        state.events(events, [(low, high)]) if isinstance(events, Large) else events
+        state.events(events, [(low, high)]) if isinstance(events, history.Large) else events
         for events in history.since(state.history, revision + 1)
     )
     for page in batched(later, STEP_ITEMS):
@@ -442,7 +427,6 @@ def _past(
         if run:
             restored.append(sorted(run, reverse=reverse))
         yield
-    keys = state.walk(low, high, reverse)
     current = ((key, b"", 0, 0, 0, 0) if key in undone else state.items[key] for key in keys)
     return heapq.merge(current, *restored, reverse=reverse), count
 

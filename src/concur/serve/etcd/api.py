@@ -59,13 +59,14 @@ def _run_when_current(
 ) -> None:
     """Run `job` on the local state, once that has every write that was acknowledged by now."""
 
-    def start(error: Error | None) -> None:
-        if error is None:
-            gateway.run(call, job(gateway.replica.state()))
-        else:
-            call.finish(error)
+    def start() -> None:
+        gateway.run(call, job(gateway.replica.state()))
 
-    gateway.when_led(call, partial(gateway.synchronize, start))
+    gateway.when_led(call, partial(_when_current, gateway, call, start))
+
+
+def _when_current(gateway: "Gateway", call: Call, resume: Callable[[], None]) -> None:
+    gateway.synchronize(lambda error: resume() if error is None else call.finish(error))
 
 
 def put(gateway: "Gateway", call: Call, request: Any) -> None:
@@ -116,9 +117,8 @@ def grant(gateway: "Gateway", call: Call, request: Any) -> None:
 
 
 def revoke(gateway: "Gateway", call: Call, request: Any) -> None:
-    gateway.submit(
-        call, c.Revoke(request.ID), partial(gateway.reply, call, pb.LeaseRevokeResponse())
-    )
+    reply = partial(gateway.reply, call, pb.LeaseRevokeResponse())
+    gateway.submit(call, c.Revoke(request.ID), reply)
 
 
 def time_to_live(gateway: "Gateway", call: Call, request: Any) -> None:
@@ -206,19 +206,13 @@ class KeepAliveStream:
 def member_list(gateway: "Gateway", call: Call, request: Any) -> None:
     """List the members that this node knows; if `linearizable`, only after a quorum read."""
 
-    def answer(error: Error | None) -> None:
-        if error is None:
-            gateway.reply(call, _members(gateway), gateway.revision)
-        else:
-            call.finish(error)
-
     if request.linearizable:
-        gateway.synchronize(answer)
+        _when_current(gateway, call, partial(_list_members, gateway, call))
     else:
-        answer(None)
+        _list_members(gateway, call)
 
 
-def _members(gateway: "Gateway") -> Any:
+def _list_members(gateway: "Gateway", call: Call) -> None:
     server, response = gateway.server, pb.MemberListResponse()
     voters, scheme = server.members, "https" if server.config.tls_files() else "http"
     for name in dict.fromkeys((*voters, *server.learners)):
@@ -227,7 +221,7 @@ def _members(gateway: "Gateway") -> Any:
             member.peerURLs.append(f"{scheme}://{address}")
         if url := gateway.urls.get(name):
             member.clientURLs.append(url)
-    return response
+    gateway.reply(call, response, gateway.revision)
 
 
 def status(gateway: "Gateway", call: Call, request: Any) -> None:

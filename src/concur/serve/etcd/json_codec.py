@@ -10,6 +10,7 @@ import json
 import re
 from base64 import b64decode
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import cache
 from typing import Any
 
@@ -100,11 +101,10 @@ def _scalar(field: Any, value: Any) -> Any:
         expected = "true or false"
     elif field.type == field.TYPE_BYTES:
         if type(value) is str and value.isascii():
-            try:  # `base64` ends its lines, and the URL-safe alphabet is valid in protobuf's JSON
+            # `base64` ends its lines, and the URL-safe alphabet is valid in protobuf's JSON
+            with suppress(binascii.Error):
                 bare = value.replace("\n", "").replace("\r", "")
                 return b64decode(bare, b"-_", validate=True)
-            except binascii.Error:
-                pass
         expected = "base64"
     elif field.type == field.TYPE_ENUM:
         for each in field.enum_type.values:

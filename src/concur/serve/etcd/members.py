@@ -1,5 +1,6 @@
 """Tell the other nodes where this one serves etcd's API, since `MemberList` gives every address."""
 
+from contextlib import suppress
 from ipaddress import ip_address
 
 from xxhash import xxh64_intdigest
@@ -28,11 +29,9 @@ class ClientUrls(Service):
     def announce(self, host: str, port: int, tls: bool) -> None:
         """Publish this node's URL. A wildcard `host` becomes the one that peers use."""
         server = self.server
-        try:
+        with suppress(ValueError):  # a host name
             if ip_address(host).is_unspecified:
                 host = split_address(server.nodes[server.config.node])[0]
-        except ValueError:
-            pass  # a host name
         self.urls[server.config.node] = f"http{'s' * tls}://{join_address(host, port)}"
         for peer in server.nodes:
             self.link_up(peer)

@@ -4,6 +4,7 @@ They are built in a private descriptor pool, because etcd's client libraries reg
 in the global one. The tests compare this table with the definitions that a client ships.
 """
 
+from types import SimpleNamespace
 from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
@@ -108,7 +109,7 @@ SERVICE_MESSAGES = {
 _ALL = MESSAGES | SERVICE_MESSAGES
 
 
-def _build() -> descriptor_pool.DescriptorPool:
+def _build() -> SimpleNamespace:
     file = descriptor_pb2.FileDescriptorProto(name="etcd.proto", syntax="proto3")
     for name, values in ENUMS.items():  # each in its own scope, since they share names of values
         enum = file.message_type.add(name=name).enum_type.add(name="Enum")
@@ -131,17 +132,8 @@ def _build() -> descriptor_pool.DescriptorPool:
                 field.type, field.type_name = field.TYPE_MESSAGE, f".{kind}"
             else:
                 field.type = getattr(field, f"TYPE_{kind.upper()}")
-    pool = descriptor_pool.DescriptorPool()
-    pool.Add(file)
-    return pool
+    return SimpleNamespace(**message_factory.GetMessages([file], descriptor_pool.DescriptorPool()))
 
 
-class _Classes:
-    """Has the class of each message as an attribute."""
-
-    def __init__(self, pool: descriptor_pool.DescriptorPool) -> None:
-        for name in _ALL:
-            setattr(self, name, message_factory.GetMessageClass(pool.FindMessageTypeByName(name)))
-
-
-pb: Any = _Classes(_build())
+pb: Any = _build()
+"""Has the class of each message as an attribute."""

@@ -33,10 +33,9 @@ class Slicer:
             job = self._jobs.popleft()
             try:
                 next(job)
+                self._jobs.append(job)
             except StopIteration:
-                continue
+                pass
             except Exception as error:
                 self._on_error(error)
-                continue
-            self._jobs.append(job)
         self._handle = self._loop.call_soon(self._slice) if self._jobs else None

@@ -32,10 +32,8 @@ class SnapshotStream:
     def on_request(self, request: Any) -> None:
         if self._task is not None:
             raise errors.invalid("a second message, but the method takes one")
-        if (
-            sum(type(each.stream) is SnapshotStream for each in self._gateway.streams)
-            > SNAPSHOTS_MAX
-        ):
+        running = sum(type(each.stream) is SnapshotStream for each in self._gateway.streams)
+        if running > SNAPSHOTS_MAX:
             raise Rejected(errors.TOO_MANY_REQUESTS)
         self._task = self._gateway.loop.create_task(self._send())
 

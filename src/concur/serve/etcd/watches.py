@@ -224,9 +224,7 @@ class WatchHub:
             refusal = EMPTY_RANGE
         elif id and (id in stream.watchers or id == NO_WATCHER):
             refusal = DUPLICATE_ID
-        elif (
-            self.count >= self._limits.watchers_max or len(low) + len(high or b"") > KEYS_BYTES_MAX
-        ):
+        elif self.count >= self._limits.watchers_max or len(low + (high or b"")) > KEYS_BYTES_MAX:
             refusal = errors.TOO_MANY_REQUESTS.message
         if refusal:
             self._tell(
