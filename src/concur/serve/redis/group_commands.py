@@ -43,7 +43,8 @@ def _summary(protocol: int, found: Any) -> bytes:
     return _nested(protocol, found) if found else array(nothing)
 
 
-NESTED, ROWS, _DELIVERED, _SUMMARY = map(by_protocol, (_nested, _nested, _delivered, _summary))
+_DELIVERED, _SUMMARY = by_protocol(_delivered), by_protocol(_summary)
+NESTED, ROWS = by_protocol(_nested), by_protocol(_nested)
 """`ROWS` is for results that are never a map, so that they can be rendered in pages."""
 
 
