@@ -14,7 +14,7 @@ from concur.features import COLLECTIONS, FIRST
 from concur.machines import MachineError
 from concur.machines import redis as m
 from concur.machines.digest import digest_of
-from concur.machines.redis import collections, streams, tree
+from concur.machines.redis import collections, limits, streams, tree
 from concur.machines.redis.snapshot import MAGIC, MAGIC_3
 from concur.messages import decode, encode
 from concur.serve.redis.growth import NEAR, needs_lift
@@ -178,7 +178,7 @@ def test_a_part_of_a_hash_is_returned_however_large_the_rest_is() -> None:
     state = after(m.HashSet(b"h", tuple((field, value) for field in names(0, 20))))
     reads = m.HashItems(b"h", "fields"), m.HashItems(b"h", match=b"7"), m.HashItems(b"h")
     fields, one, whole = results(*reads, state=state)
-    assert (len(fields), one, refusal(whole)) == (20, (b"7", value), collections.TOO_LONG)
+    assert (len(fields), one, refusal(whole)) == (20, (b"7", value), limits.TOO_LONG)
 
 
 @pytest.mark.parametrize("kind", ["hash", "list"])
@@ -267,7 +267,7 @@ def large() -> Any:
 def test_a_command_on_too_many_elements_is_refused(large: Any, command: Any) -> None:
     state, result = REDIS.run(large, encode(command))
     assert state is large
-    assert refusal(REDIS.decode_result(result)).startswith(collections.TOO_MANY)
+    assert refusal(REDIS.decode_result(result)).startswith(limits.TOO_MANY)
 
 
 @pytest.mark.parametrize(
