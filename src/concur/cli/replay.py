@@ -10,6 +10,7 @@ from concur._internal.output import check_target
 from concur._internal.plural import counted
 from concur._internal.text import shell_command
 from concur.cli.declarations import OUTPUT, Panel, argument
+from concur.cli.node_states import States, check_shown, print_states, states_of
 from concur.cli.options import (
     JSON,
     RUN,
@@ -150,8 +151,8 @@ def replay(
     last: deque[bytes] = deque(maxlen=steps)
     reads_file = diagram is not None or steps > 0 or stop_at is not None
     obstacle = _why_not_runnable(header, given) if reads_file else ""
-    if not obstacle:
-        _check_show(header, given, show or [])
+    if show and not obstacle:
+        check_shown(show, [id for _, ids in _config(header, given).roles for id in ids])
     first, until = _range(begin, end)
     chosen, hidden = _names("--nodes", nodes), _names("--hide", hide)
     collector = DiagramRecorder(begin=first, end=until, nodes=chosen, hide=hidden)
@@ -167,7 +168,7 @@ def replay(
         done = run(trace, stop_at=stop_at, protocol=given, on_step=last.append, recorder=recorder)
     from_file = _read(trace, stop_at, steps) if reads_file and not done.same else None
     shown = from_file.last if from_file else list(last)
-    states = {name: _state(done, name) for name in show or () if done.same}
+    states = states_of(done.simulation.world_.places, show or ()) if done.same else {}
     if diagram is not None:
         if not done.same:
             collector = TraceFileRecorder(begin=first, end=until, nodes=chosen, hide=hidden)
@@ -314,13 +315,6 @@ def _check_nodes(header: "Header", given: "Protocol | None", names: tuple[str, .
             reject_node(name, known, config.role("client"))
 
 
-def _check_show(header: "Header", given: "Protocol | None", names: list[str]) -> None:
-    known = [id for _, ids in _config(header, given).roles for id in ids] if names else []
-    for name in names:
-        if name not in known:
-            raise BadInput(f"--show {name}: no such node, expected one of {', '.join(known)}")
-
-
 def _config(header: "Header", given: "Protocol | None") -> "Config":
     """Return the cluster configuration of the traced run."""
     from concur.node import Config
@@ -390,17 +384,8 @@ def _compare(trace: Path, against: Path, *, json: bool) -> int:
     return 0 if difference is None else 1
 
 
-def _state(done: "Replay", name: str) -> "dict[str, Any] | None":
-    """Return the fields of a node, or None if it is down."""
-    node = done.simulation.world_.places[name].node
-    return None if node is None else node.state()
-
-
 def _as_json(
-    done: "Replay",
-    states: "dict[str, dict[str, Any] | None]",
-    last: list[bytes],
-    from_file: FromFile | None,
+    done: "Replay", states: States, last: list[bytes], from_file: FromFile | None
 ) -> dict[str, Any]:
     from concur._internal.inputs import parse_json
 
@@ -413,17 +398,14 @@ def _as_json(
         "protocol": done.header.protocol,
         "seed": done.header.seed,
         "concur": done.header.concur,
-        "state": {
-            name: fields and {key: repr(value) for key, value in fields.items()}
-            for name, fields in states.items()
-        },
+        "state": states,
         "last_steps": [parse_json(line, "trace", expected="a step") for line in last],
     }
 
 
 def _print(
     done: "Replay",
-    states: "dict[str, dict[str, Any] | None]",
+    states: States,
     last: list[bytes],
     stop_at: int | None,
     from_file: FromFile | None,
@@ -452,10 +434,4 @@ def _print(
             f"{from_file.time_ns / 1e9:.6f} s",
             soft_wrap=True,
         )
-    for name, fields in states.items():
-        console.print()
-        console.print(name if fields is not None else f"{name} (down)", style="bold")
-        for key, value in (fields or {}).items():
-            text = repr(value)
-            cut = text if len(text) <= STATE_MAX else text[:STATE_MAX] + " ..."
-            console.print(f"  {key} = {cut}", soft_wrap=True)
+    print_states(states, STATE_MAX)

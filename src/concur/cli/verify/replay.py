@@ -4,11 +4,11 @@ from pathlib import Path
 from typing import Any
 
 from concur.base import Protocol
+from concur.cli.node_states import States, print_states, states_of
 from concur.cli.terminal import err, print_json
 from concur.cli.verify.report import echo
 from concur.errors import BadInput
 from concur.verify.counterexamples.counterexample import Counterexample
-from concur.verify.counterexamples.manual_replay import ReplayCluster
 from concur.verify.counterexamples.replay import ReplayMismatch
 from concur.verify.counterexamples.transcript import conclusion, headline, replay_blocks
 
@@ -42,7 +42,7 @@ def replay_counterexample(
         else:
             echo(f"DIFFERS {divergence}", style="bold red")
         return 1
-    states = {name: _state(cluster, name) for name in show}
+    states = states_of(cluster.slots, show)
     if diagram is not None:
         example.diagram(diagram)
     if json:
@@ -55,20 +55,8 @@ def replay_counterexample(
     return 0
 
 
-def _state(cluster: ReplayCluster, name: str) -> dict[str, Any] | None:
-    """Return the fields of a node, or None while it is down."""
-    if name not in cluster.slots:
-        known = ", ".join(cluster.slots)
-        raise BadInput(f"--show {name}: no such node, expected one of {known}")
-    node = cluster.slots[name].node
-    return None if node is None else node.state()
-
-
 def _as_json(
-    example: Counterexample,
-    blocks: list[str],
-    states: dict[str, dict[str, Any] | None],
-    stop_at: int | None,
+    example: Counterexample, blocks: list[str], states: States, stop_at: int | None
 ) -> dict[str, Any]:
     return {
         "same": True,
@@ -79,28 +67,16 @@ def _as_json(
         "property": example.property,
         "reason": example.reason,
         "events": list(example.events if stop_at is None else example.events[:stop_at]),
-        "state": {
-            name: fields and {key: repr(value) for key, value in fields.items()}
-            for name, fields in states.items()
-        },
+        "state": states,
         "transcript": "\n\n".join(blocks),
     }
 
 
-def _print(
-    example: Counterexample,
-    blocks: list[str],
-    states: dict[str, dict[str, Any] | None],
-    stop_at: int | None,
-) -> None:
+def _print(example: Counterexample, blocks: list[str], states: States, stop_at: int | None) -> None:
     echo("\n".join(headline(example)))
     for block in blocks:
         echo(f"\n{block}")
     if stop_at is None:
         echo("")
         echo("\n".join(conclusion(example)), style="bold red")
-    for name, fields in states.items():
-        echo("")
-        echo(name if fields is not None else f"{name} (down)", style="bold")
-        for key, value in (fields or {}).items():
-            echo(f"  {key} = {value!r}")
+    print_states(states)
