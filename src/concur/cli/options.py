@@ -102,7 +102,7 @@ class Simulated(Options):
 
         found = {k: joined(v) if isinstance(v, list) else v for k, v in self.given().items()}
         if found.pop("one_way", False) or transport is not None:
-            network = with_one_way(found.get("network", "lan"), self.one_way)
+            network = with_one_way(self.network or "lan", self.one_way)
             found["network"] = with_transport(network, transport)
         return found
 
@@ -183,12 +183,13 @@ class Pool(Options):
 def check_outputs(outputs: dict[str, Path | None], *inputs: str) -> dict[str, Path]:
     """Return the given `outputs`. Raises BadInput unless each can be written to its own file."""
     files = {what: path for what, path in outputs.items() if path is not None}
-    taken = dict.fromkeys((Path(one).resolve() for one in inputs), "is already an input or output")
+    taken = {Path(one).resolve() for one in inputs}
     for what, path in files.items():
         check_target(what, path)
-        if why := taken.get(path.resolve()):
+        if path.resolve() in taken:
+            why = "is already an input or output" if inputs else "is given for two outputs"
             raise BadInput(f"{what} {path}: {why}, expected another file")
-        taken[path.resolve()] = "is given for two outputs"
+        taken.add(path.resolve())
     return files
 
 

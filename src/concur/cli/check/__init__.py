@@ -5,40 +5,7 @@ from pathlib import Path
 
 from concur._internal.gc_pause import gc_paused
 from concur.cli.declarations import OUTPUT, Panel, argument
-from concur.cli.declarations import option as option
-from concur.cli.declarations import switch as switch
 from concur.cli.options import JSON, reject
-from concur.cli.options import MACHINE as MACHINE
-from concur.cli.options import NODE as NODE
-from concur.cli.options import ONE_WAY as ONE_WAY
-from concur.cli.options import PLACEMENT as PLACEMENT
-from concur.cli.options import RUN as RUN
-from concur.cli.options import SEED as SEED
-from concur.cli.options import SETTINGS as SETTINGS
-from concur.cli.options import WORLD as WORLD
-from concur.cli.options import Conditions as Conditions
-from concur.cli.options import Pool as Pool
-from concur.cli.options import Simulated as Simulated
-from concur.cli.options import check_outputs as check_outputs
-from concur.cli.options import seeds_of as seeds_of
-from concur.cli.options import with_settings as with_settings
-from concur.cli.terminal import COLOURS as COLOURS
-from concur.cli.terminal import INTERRUPTED as INTERRUPTED
-from concur.cli.terminal import OUTCOMES as OUTCOMES
-from concur.cli.terminal import STATUSES as STATUSES
-from concur.cli.terminal import UNDECIDED as UNDECIDED
-from concur.cli.terminal import Advance as Advance
-from concur.cli.terminal import aligned as aligned
-from concur.cli.terminal import err as err
-from concur.cli.terminal import is_terminal as is_terminal
-from concur.cli.terminal import out as out
-from concur.cli.terminal import print_figures as print_figures
-from concur.cli.terminal import print_json as print_json
-from concur.cli.terminal import printable as printable
-from concur.cli.terminal import progress as progress
-from concur.cli.terminal import say as say
-from concur.cli.terminal import show as show
-from concur.cli.terminal import ticking as ticking
 from concur.cli.terminal import warn
 from concur.errors import BadInput, between
 

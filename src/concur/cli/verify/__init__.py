@@ -6,13 +6,8 @@ from typing import Any
 
 import typer
 
-from concur._internal.output import check_target as check_target
 from concur._internal.output import write_whole
-from concur._internal.text import shell_command as shell_command
-from concur.cli.declarations import OUTPUT as OUTPUT
 from concur.cli.declarations import Options, Panel, argument
-from concur.cli.declarations import option as option
-from concur.cli.declarations import switch as switch
 from concur.cli.options import (
     JSON,
     RUN,
@@ -25,28 +20,7 @@ from concur.cli.options import (
     seeds_of,
     with_settings,
 )
-from concur.cli.options import MACHINE as MACHINE
-from concur.cli.options import NODE as NODE
-from concur.cli.options import ONE_WAY as ONE_WAY
-from concur.cli.options import PLACEMENT as PLACEMENT
-from concur.cli.options import Conditions as Conditions
-from concur.cli.options import Pool as Pool
-from concur.cli.options import Simulated as Simulated
-from concur.cli.terminal import COLOURS as COLOURS
 from concur.cli.terminal import INTERRUPTED, err, ticking, warn
-from concur.cli.terminal import OUTCOMES as OUTCOMES
-from concur.cli.terminal import STATUSES as STATUSES
-from concur.cli.terminal import UNDECIDED as UNDECIDED
-from concur.cli.terminal import Advance as Advance
-from concur.cli.terminal import aligned as aligned
-from concur.cli.terminal import is_terminal as is_terminal
-from concur.cli.terminal import out as out
-from concur.cli.terminal import print_figures as print_figures
-from concur.cli.terminal import print_json as print_json
-from concur.cli.terminal import printable as printable
-from concur.cli.terminal import progress as progress
-from concur.cli.terminal import say as say
-from concur.cli.terminal import show as show
 from concur.cli.verify.report import Report, print_report, readable
 from concur.errors import BadInput
 
