@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from concur.effects import Definite, Indefinite, Ok
 from concur.histories import History, check
-from concur.machines import Redis, batch, redis
+from concur.machines import Redis, Refused, batch, redis
 from concur.parts.batching import COMMAND_BYTES_MAX
 from concur.serve.pipeline.batch_pacer import GROUP_MIN, PASS_MAX, REACHED_MIN
 from concur.serve.redis import MACHINE, Limits
@@ -354,7 +354,7 @@ def test_histories_are_linearizable_despite_reordered_and_lost_replies(data: st.
                 continue
             elif kind[:1] == b"-":
                 value = machine.decode_result(
-                    machine.encode_error(redis.Refused(kind[5:].decode()))
+                    machine.encode_error(Refused(kind[5:].decode()))
                 )
             else:
                 value = {b"$-1": None, b"+OK": None}.get(kind)
