@@ -8,7 +8,6 @@ Nothing is indexed by offset, so the time is O(n log n) however large or sparse 
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator
-from graphlib import CycleError, TopologicalSorter
 from itertools import accumulate, pairwise
 from math import inf
 from typing import Any
@@ -16,6 +15,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from concur._internal.gc_pause import gc_paused
+from concur._internal.graphs import Cycle, topological_order
 from concur.histories.explain import phrase
 from concur.histories.formats.values import json_text
 from concur.histories.history import History, Operation
@@ -259,16 +259,15 @@ class _Logs:
                     self.report("aborted_reads", key, argument, poll, send)
                 else:
                     observed.add(send.index)
-        graph = TopologicalSorter[int]()
-        readers = {}
+        reads_from = defaultdict[int, dict[int, tuple[str, Operation]]](dict)
         for key, message, op in self.mixed:
             if sent := self.logs[key].sends.get(message):
-                graph.add(op.index, sent[1].index)
-                readers[op.index, sent[1].index] = key, op
+                reads_from[op.index][sent[1].index] = key, op
         try:
-            graph.prepare()
-        except CycleError as error:
-            keys, cycle = zip(*map(readers.__getitem__, pairwise(error.args[1][::-1])), strict=True)
+            topological_order(list(reads_from), reads_from.__getitem__)
+        except Cycle as error:
+            edges = pairwise([*error.nodes, error.nodes[0]])
+            keys, cycle = zip(*(reads_from[poll][send] for poll, send in edges), strict=True)
             argument = "a transaction polled a message that depends on its own sends"
             self.report("precommitted_reads", keys[0], argument, *cycle)
         return observed

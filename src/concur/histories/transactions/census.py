@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from typing import Any
 
+from concur._internal.graphs import components
 from concur.histories.transactions.anomaly import Anomaly
 from concur.histories.transactions.dependencies import Dependencies
 from concur.histories.transactions.evidence import Evidence
@@ -79,15 +80,15 @@ class Census:
         if kind == RW:
             for reader, writer, key in _anti_dependencies(found, budget):
                 full.add(reader, writer, (RW, key, 0, None))
-        labels = full.components()
-        sizes = Counter(labels)
+        connected = list(components(range(len(full.into)), full.into.__getitem__))
+        labels = {node: label for label, nodes in enumerate(connected) for node in nodes}
         for graph in (flow, full):
             for node, into in enumerate(graph.into):
                 graph.into[node] = {s: why for s, why in into.items() if labels[s] == labels[node]}
         for target, into in enumerate(full.into):
             for source, reason in into.items():
                 if reason[0] == kind and (source, target) not in self._counted_edges:
-                    budget.spend(sizes[labels[target]])
+                    budget.spend(len(connected[labels[target]]))
                     back = flow.path(target, [source]) or full.path(target, [source])
                     if anomaly := self._if_forbidden(full, [*back, (source, target, reason)]):
                         self._counted_edges.add((source, target))

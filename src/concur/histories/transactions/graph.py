@@ -5,10 +5,12 @@ node, its begin, at which it takes its snapshot; otherwise the two coincide. Rel
 nodes that connect m sources to n targets with m + n edges.
 """
 
-from collections import deque
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from itertools import chain
+from math import inf
 from typing import Any
+
+from concur._internal.graphs import Cycle, shortest_path, topological_order
 
 WW, WR, RW, PROCESS, REALTIME = "ww", "wr", "rw", "process", "realtime"
 
@@ -19,7 +21,6 @@ Hop = tuple[int, int, Reason]  # source node, target node, reason
 PASSING: Reason = ("", None, 0, None)
 """The reason of an edge from a begin to its commit, or into a relay."""
 CYCLE_STARTS_MAX = 12
-_OPEN, _DONE = 1, 2
 
 
 class Cyclic(Exception):
@@ -57,62 +58,18 @@ class Graph:
 
         The nodes come in the `preferred` order, except that each is preceded by its ancestors.
         """
-        into = self.into
-        state = bytearray(len(into))
-        order: list[int] = []
-        for root in chain(preferred, range(len(into))):
-            if state[root]:
-                continue
-            state[root] = _OPEN
-            path, pending = [root], [iter(into[root])]
-            while path:
-                for source in pending[-1]:
-                    if not state[source]:
-                        state[source] = _OPEN
-                        path.append(source)
-                        pending.append(iter(into[source]))
-                        break
-                    if state[source] == _OPEN:
-                        raise Cyclic(self._short_cycle(path[path.index(source) :], set(order)))
-                else:
-                    pending.pop()
-                    state[path[-1]] = _DONE
-                    order.append(path.pop())
-        return order
+        try:
+            return topological_order(chain(preferred, range(len(self.into))), self.into.__getitem__)
+        except Cycle as cycle:
+            raise Cyclic(self._short_cycle(cycle.nodes, cycle.acyclic)) from None
 
-    def components(self) -> list[int]:
-        """Return a label for each node: the same for the nodes of a strongly connected component.
-
-        This is Kosaraju's algorithm: search against the edges, then along them from the last node.
-        """
-        onto: list[list[int]] = [[] for _ in self.into]
-        finished, seen = [], set()
-        path = [(-1, iter(range(len(onto))))]
-        while path:
-            node = next((node for node in path[-1][1] if node not in seen), None)
-            if node is None:
-                finished.append(path.pop()[0])
-                continue
-            seen.add(node)
-            path.append((node, iter(self.into[node])))
-            for source in self.into[node]:
-                onto[source].append(node)
-        labels = [-1] * len(onto)
-        for root in reversed(finished[:-1]):
-            pending = [root]
-            while pending:
-                if labels[node := pending.pop()] < 0:
-                    labels[node] = root
-                    pending += onto[node]
-        return labels
-
-    def _short_cycle(self, members: list[int], acyclic: set[int]) -> list[Hop]:
+    def _short_cycle(self, members: list[int], acyclic: Collection[int]) -> list[Hop]:
         """Return the shortest cycle through one of some `members` of a cycle."""
         starts = [node for node in members if self.transaction(node) is not None]
         starts = starts[:: -(-len(starts) // CYCLE_STARTS_MAX)]
         best: list[Hop] = []
         for start in starts:
-            found = self.path(start, [start], avoid=acyclic, cost_max=cost(best) if best else None)
+            found = self.path(start, [start], avoid=acyclic, cost_max=cost(best) if best else inf)
             best = found or best
         return best
 
@@ -120,36 +77,21 @@ class Graph:
         self,
         source: int,
         targets: Iterable[int],
-        round_max: int | None = None,
+        round_max: float = inf,
         avoid: Collection[int] = (),
-        cost_max: int | None = None,
+        cost_max: float = inf,
     ) -> list[Hop]:
         """Return a cheapest non-empty path from `source` to one of `targets`; [] if there is none.
 
         It uses no edge that was inferred after `round_max`, and costs less than `cost_max`.
         """
-        queue: deque[tuple[int, int, Hop | None]] = deque((0, node, None) for node in targets)
-        onward: dict[int, Hop | None] = {}
-        while queue:
-            spent, node, hop = queue.popleft()
-            if cost_max is not None and spent >= cost_max:
-                break
-            if node == source and hop is not None:
-                hops = [hop]
-                while (hop := onward[hops[-1][1]]) is not None:
-                    hops.append(hop)
-                return hops
-            if node in onward:
-                continue
-            onward[node] = hop
+
+        def backwards(node: int) -> Iterator[tuple[int, Hop, int]]:
             for before, reason in self.into[node].items():
-                if before in avoid or (round_max is not None and reason[2] > round_max):
-                    continue
-                if reason[0] in ("", PROCESS):
-                    queue.appendleft((spent, before, (before, node, reason)))
-                else:
-                    queue.append((spent + 1, before, (before, node, reason)))
-        return []
+                if before not in avoid and reason[2] <= round_max:
+                    yield before, (before, node, reason), reason[0] not in ("", PROCESS)
+
+        return shortest_path(targets, backwards, source.__eq__, cost_max)[::-1]
 
 
 def cost(hops: Iterable[Hop]) -> int:

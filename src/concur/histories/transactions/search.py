@@ -10,10 +10,10 @@ one of them usually satisfies all clauses so far. Where it does not, python-sat 
 or shows that there is none. Each cycle adds a new clause, so the search ends.
 """
 
-from collections import deque
 from typing import Any
 
 from concur._internal.extras import install_extra
+from concur._internal.graphs import shortest_path
 from concur.histories.transactions.anomaly import Violation
 from concur.histories.transactions.polygraph import Chain, Polygraph
 from concur.histories.weaker.budget import Budget, Undecided
@@ -133,22 +133,11 @@ class Search:
     def _choices_between(self, start: int, end: int) -> list[int]:
         """Return the literals on a path from `start` to `end` that has as few as possible."""
         place, high = self.place, self.place[end]
-        queue: deque[tuple[int, tuple[int, ...]]] = deque([(start, ())])
-        done = set()
-        while True:
-            node, choices = queue.popleft()
-            if node == end:
-                return list(choices)
-            if node in done:
-                continue
-            done.add(node)
-            for following, literal in self.forward[node]:
-                if place[following] > high:
-                    continue
-                if literal:
-                    queue.append((following, (*choices, literal)))
-                else:
-                    queue.appendleft((following, choices))
+
+        def edges(node: int) -> list[tuple[int, int, int]]:
+            return [(to, why, why != 0) for to, why in self.forward[node] if place[to] <= high]
+
+        return list(filter(None, shortest_path([start], edges, end.__eq__)))
 
     def _learn(self, clause: list[int]) -> None:
         """Add a clause that the assignment violates, and change the assignment to satisfy all."""

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from concur._internal.graphs import reachable
 from concur.errors import BadInput
 from concur.histories.check import linearize
 from concur.histories.history import History
@@ -446,7 +447,7 @@ def implies(a: Model, b: Model) -> bool:
         return a.parameter <= b.parameter
     if weak == "eventual":
         return strong == "bounded-staleness" and a.parameter <= b.parameter
-    return weak in _weaker(strong)
+    return weak in reachable([strong], lambda name: CONSISTENCIES[name].implies)
 
 
 def _plain(model: Model) -> str:
@@ -456,10 +457,3 @@ def _plain(model: Model) -> str:
     if (name, model.parameter) in equal:
         return "linearizable"
     return name
-
-
-def _weaker(name: str) -> set[str]:
-    found: set[str] = set()
-    for weaker in CONSISTENCIES[name].implies:
-        found |= {weaker} | _weaker(weaker)
-    return found

@@ -15,11 +15,11 @@ writes alone, and adds the reads of one process (`seen_by`).
 """
 
 from bisect import bisect_left, bisect_right
-from collections import deque
 from collections.abc import Sequence
 from copy import copy
 from itertools import pairwise
 
+from concur._internal.graphs import Cycle, shortest_path, topological_order
 from concur.histories.weaker.accesses import UNKNOWN, Accesses
 from concur.histories.weaker.budget import Budget
 
@@ -79,15 +79,14 @@ class Order:
 
         Every predecessor must be in `among` or already have its clock.
         """
-        clocks = self.clocks
-        waiting = dict.fromkeys(among, 0)
-        for i in among:
-            waiting[i] = (self.previous[i] in waiting) + (self._source(i) in waiting)
-        ready = deque(i for i in among if not waiting[i])
-        done = 0
-        while ready:
-            i = ready.popleft()
-            done += 1
+        clocks, inside = self.clocks, set(among).__contains__
+        try:
+            order = topological_order(
+                among, lambda i: filter(inside, (self._source(i), self.previous[i]))
+            )
+        except Cycle as cycle:
+            return self.path([*reversed(cycle.nodes), cycle.nodes[-1]])
+        for i in order:
             before, source = self.previous[i], self._source(i)
             clock = clocks[before] if before >= 0 else {}
             if source >= 0:
@@ -96,13 +95,7 @@ class Order:
                     clock = {**clock, **gained}
                     self.budget.spend(ENTRY_STEPS * len(clock))
             clocks[i] = clock
-            for after in self.after(i):
-                waiting[after] -= 1
-                if not waiting[after]:
-                    ready.append(after)
-        if done == len(among):
-            return []
-        return self._cycle([i for i in among if waiting[i] > 0])
+        return []
 
     def _known(self, i: int) -> Clock:
         """Return the clock that any successor of `i` inherits."""
@@ -207,34 +200,11 @@ class Order:
 
     # --- explanations -----------------------------------------------------------------------------
 
-    def _cycle(self, stuck: list[int]) -> list[str]:
-        """Explain a cycle among `stuck`, the accesses that the topological sort did not reach."""
-        inside = set(stuck)
-        seen: dict[int, int] = {}
-        path: list[int] = []
-        i = stuck[0]
-        while i not in seen:
-            seen[i] = len(path)
-            path.append(i)
-            source = self._source(i)
-            i = source if source in inside else self.previous[i]
-        return self.path(path[seen[i] :][::-1], closed=True)
-
     def chain(self, a: int, b: int) -> list[str]:
         """Explain by a shortest path why `a` precedes `b`."""
-        reached = {b: -1}
-        queue = deque([b])
         looked: Clock = {}  # process -> highest rank queued
-        while queue and a not in reached:
-            i = queue.popleft()
-            for before in self._reasons(i, looked):
-                if before not in reached:
-                    reached[before] = i
-                    queue.append(before)
-        path = [a]
-        while path[-1] != b:
-            path.append(reached[path[-1]])
-        return self.path(path)
+        back = shortest_path([b], lambda i: [(j, j, 1) for j in self._reasons(i, looked)], a.__eq__)
+        return self.path([*reversed(back), b])
 
     def _reasons(self, i: int, looked: Clock) -> list[int]:
         """Return the direct predecessors of `i`, and the earlier accesses of its process.
@@ -251,11 +221,10 @@ class Order:
         looked[process] = max(looked.get(process, 0), rank - 1)
         return found
 
-    def path(self, path: Sequence[int], closed: bool = False) -> list[str]:
+    def path(self, path: Sequence[int]) -> list[str]:
         """Format each access of `path`, with the reason for each edge in between."""
         lines = ["  " + self.accesses.describe(path[0])]
-        steps = list(zip(path, [*path[1:], path[0]], strict=True))
-        for a, b in steps if closed else steps[:-1]:
+        for a, b in pairwise(path):
             lines.append(f"    {self._why(a, b)}")
             lines.append("  " + self.accesses.describe(b))
         return lines

@@ -43,8 +43,8 @@ reads-from assignment must satisfy the guarantee. Each check of an assignment is
 
 from collections.abc import Callable
 from functools import partial
-from graphlib import CycleError, TopologicalSorter
 
+from concur._internal.graphs import Cycle, topological_order
 from concur.histories.weaker.accesses import INITIAL, UNKNOWN, Accesses
 from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.sources import find_sources
@@ -153,9 +153,9 @@ def _write_cycle(accesses: Accesses, sources: list[int]) -> list[str]:
                 before[i].append(sources[i])
                 last = i
     try:
-        TopologicalSorter(before).prepare()
-    except CycleError as error:
-        cycle = error.args[1][1:]
+        topological_order(before, before.__getitem__)
+    except Cycle as error:
+        cycle = error.nodes[::-1]
         return [
             "These writes form a cycle, in which each follows a read of the previous one:",
             *("  " + accesses.describe(i) for i in cycle if accesses.is_write[i]),
