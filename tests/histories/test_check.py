@@ -15,6 +15,7 @@ from concur.histories.certificate import verify
 from concur.histories.linearizability.product import Product
 from concur.histories.linearizability.search import Search
 from concur.histories.linearizability.timeline import strict
+from concur.histories.polynomial.base import Subhistory
 from concur.histories.polynomial.register import decide_register
 from concur.machines.counter import Counter
 from concur.machines.kv import KeyValue
@@ -171,9 +172,9 @@ def test_zones_and_search_agree_on_unique_writes() -> None:
         everything = list(range(len(operations)))
         commands = [machine.command(op.f, op.key, op.value) for op in operations]
         timeline = strict(operations)
-        found = decide_register(operations, everything, timeline, machine)
+        found = decide_register(Subhistory(operations, everything, timeline, machine))
         assert found is not None
-        search = Search(machine, operations, everything, commands, timeline, False)
+        search = Search(Subhistory(operations, everything, timeline, machine), commands, False)
         assert bool(search.run(10**9, 1e18).anomaly) is bool(found.anomaly), seed
         answers.add(bool(found.anomaly))
     assert answers == {True, False}

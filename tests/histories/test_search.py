@@ -8,6 +8,7 @@ from concur.histories.linearizability import search
 from concur.histories.linearizability.search import OutOfBudget, Search
 from concur.histories.linearizability.timeline import strict
 from concur.histories.models import model
+from concur.histories.polynomial.base import Subhistory
 from concur.machines.register import Register
 from tests.histories.helpers import Call, history_of, random_calls
 
@@ -22,7 +23,7 @@ def searches(seed: int) -> Search:
     operations = [op for op in history_of(calls, chance=chance).operations() if op.type != "fail"]
     commands = [machine.command(op.f, op.key, op.value) for op in operations]
     entries = [i for i, op in enumerate(operations) if op.type == "ok" or op.f != "read"]
-    return Search(machine, operations, entries, commands, strict(operations), False)
+    return Search(Subhistory(operations, entries, strict(operations), machine), commands, False)
 
 
 def outcome(seed: int) -> tuple[object, ...]:
@@ -55,7 +56,7 @@ def test_the_deadline_applies_before_windows_are_built() -> None:
     operations = history.operations()
     commands = [machine.command(op.f, op.key, op.value) for op in operations]
     everything = list(range(len(operations)))
-    found = Search(machine, operations, everything, commands, strict(operations), False)
+    found = Search(Subhistory(operations, everything, strict(operations), machine), commands, False)
     assert found._cached == 0
     with pytest.raises(OutOfBudget, match="time"):
         found.run(10**9, 0.0)

@@ -43,6 +43,7 @@ MOVED = {
     "histories.search": "histories.linearizability.search",
     "histories.specification": "histories.linearizability.specification",
     "histories.timeline": "histories.linearizability.timeline",
+    "histories.weaker.budget": "histories.budget",
     "histories.weaker.judge": "histories.weaker.checker",
     "machines.globs": "machines.redis.globs",
     "machines.key_table": "machines.redis.key_table",

@@ -14,38 +14,29 @@
 
 from collections.abc import Callable, Sequence
 from functools import cached_property
-from time import perf_counter
 from typing import Any, NamedTuple
 
 from concur._internal.gc_pause import gc_paused
 from concur.errors import BadInput
+from concur.histories.budget import Budget, OutOfBudget, Undecided
 from concur.histories.certificate import merged, verify
 from concur.histories.explain import on_key
 from concur.histories.history import History, Operation
-from concur.histories.identity import holds_bool, identity
+from concur.histories.identity import grouped, holds_bool, identity
 from concur.histories.linearizability.admission import admitted
-from concur.histories.linearizability.lookahead import (
-    LOOKAHEADS,
-    PROSPECTS,
-    Fact,
-    Lookahead,
-    Prospect,
-)
 from concur.histories.linearizability.product import Product
 from concur.histories.linearizability.relevant import Relevant
-from concur.histories.linearizability.search import OutOfBudget, Search
+from concur.histories.linearizability.search import Search
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import loose, strict
 from concur.histories.models import model
-from concur.histories.models.kv import KvModel
 from concur.histories.models.nondeterministic import StepFailed, TooManyStates
-from concur.histories.models.queue import QueueModel
 from concur.histories.models.set import ECHOES, Echoes, SetModel
 from concur.histories.places import citing
 from concur.histories.polynomial import DECIDERS, Decision
+from concur.histories.polynomial.base import Subhistory
 from concur.histories.transactions.levels import TRANSACTION_MODELS
 from concur.histories.verdict import Valid, Verdict, outcomes_in
-from concur.machines.queue import Queue
 
 STEPS_MAX = 5_000_000
 """The default step limit. A step that finds a new configuration takes about 300 bytes."""
@@ -132,7 +123,7 @@ def linearize(
     certificate: bool = False,
 ) -> Verdict:
     """Like `check`, for a part of a history: a part in which nothing succeeded is valid."""
-    started = perf_counter()
+    budget = Budget(budget_s, steps_max)
     anomaly: Sequence[str] = ()
     core: Sequence[int] = ()
     order: Sequence[int] | None = None
@@ -140,13 +131,12 @@ def linearize(
         normalised = admitted(history, machine)
         if witness and not verify(normalised, machine, witness):
             valid: Valid = True
-            reason, algorithm, steps = LINEARIZABLE, "witness", 0
+            reason, algorithm = LINEARIZABLE, "witness"
             order = witness
         else:
-            checker = _Checker(normalised.operations(), machine, steps_max, started + budget_s)
+            checker = _Checker(normalised.operations(), machine, budget)
             valid, reason = checker.decide()
             algorithm = "+".join(sorted(checker.algorithms, reverse=True)) or "none"
-            steps = checker.steps
             if valid is False:
                 anomaly = checker.violation.anomaly
                 core = [checker.numbers[position] for position in checker.violation.core]
@@ -159,12 +149,21 @@ def linearize(
         reason=reason,
         algorithm=algorithm,
         operations=len(history),
-        steps=steps,
-        seconds=perf_counter() - started,
+        steps=budget.steps,
+        seconds=budget.seconds_spent,
         anomaly=tuple(anomaly),
         core=tuple(core),
         certificate=None if order is None else tuple(order),
     )
+
+
+def anomaly_in(history: History, machine: Specification, budget: Budget) -> tuple[list[str], str]:
+    """Return the anomaly and the algorithm of `linearize`, within `budget`. Raises Undecided."""
+    verdict = linearize(history, machine, budget.seconds_left, max(1, budget.steps_left))
+    budget.steps += verdict.steps
+    if verdict.valid == "unknown":
+        raise Undecided(verdict.reason.removeprefix("undecided: "))
+    return list(verdict.anomaly), verdict.algorithm
 
 
 LINEARIZABLE = "the history is linearizable"
@@ -184,16 +183,10 @@ class _Checker:
     """The check of one history. If it is not linearizable, `violation` holds the evidence."""
 
     def __init__(
-        self,
-        operations: Sequence[Operation],
-        machine: Specification,
-        steps_max: int,
-        deadline: float,
+        self, operations: Sequence[Operation], machine: Specification, budget: Budget
     ) -> None:
         self.machine = machine
-        self.steps = 0
-        self.steps_max = steps_max
-        self.deadline = deadline
+        self.budget = budget
         self.algorithms: set[str] = set()
         self.violation = Decision()
         self.orders: list[Callable[[], list[int]]] = []  # one per object, on `timeline`
@@ -216,13 +209,8 @@ class _Checker:
             keys = [op.key for op in operations]
         elif None in keys:
             return [Object(None, list(range(len(keys))), True)]
-        objects: dict[Any, Object] = {}
-        for position, key in enumerate(keys):
-            name = identity(key)
-            if name not in objects:
-                objects[name] = Object(operations[position].key, [])
-            objects[name].positions.append(position)
-        return sorted(objects.values(), key=lambda found: len(found.positions))
+        objects = grouped(range(len(keys)), list(map(identity, keys)).__getitem__)
+        return [Object(operations[own[0]].key, own) for own in sorted(objects.values(), key=len)]
 
     def order(self) -> list[int]:
         """Return a linearization of a valid history, as operation numbers."""
@@ -256,7 +244,7 @@ class _Checker:
         self.orders = []
         left = self.objects
         while True:
-            share = (self.steps_max - self.steps) // len(left)  # steps per object
+            share = self.budget.steps_left // len(left)  # steps per object
             undecided: list[tuple[Object, Answer]] = []
             for number, found in enumerate(left):
                 answer = self.polynomial(found) or self.search(found, len(left) - number)
@@ -266,14 +254,15 @@ class _Checker:
                     undecided.append((found, answer))
             if not undecided:
                 return True, LINEARIZABLE
-            more = (self.steps_max - self.steps) // len(undecided)
-            if more <= share or perf_counter() > self.deadline:
+            if self.budget.steps_left // len(undecided) <= share or not self.budget.seconds_left:
                 return undecided[0][1]
             left = [found for found, _ in undecided]
 
     def polynomial(self, found: Object) -> Answer | None:
         for name, decide in DECIDERS.get(type(self.machine), {}).items():
-            decision = decide(self.operations, found.positions, self.timeline, self.machine)
+            decision = decide(
+                Subhistory(self.operations, found.positions, self.timeline, self.machine)
+            )
             if decision is not None:
                 self.algorithms.add(name)
                 return self.answer(found, decision)
@@ -282,39 +271,17 @@ class _Checker:
     def search(self, found: Object, shares: int) -> Answer:
         """Search one object, using one of `shares` equal parts of the remaining budget."""
         self.algorithms.add("search")
-        now = perf_counter()
-        search = Search(
-            self.machine,
-            self.operations,
-            found.positions,
-            self.commands,
-            self.timeline,
-            self.distinguish_bools,
-            None if found.whole else self.lookahead(),
-            None if found.whole else self.prospects(),
-        )
-        steps_max = (self.steps_max - self.steps) // shares
+        share = self.budget.share(shares)
+        part = Subhistory(self.operations, found.positions, self.timeline, self.machine)
+        search = Search(part, self.commands, self.distinguish_bools, looks_ahead=not found.whole)
         try:
-            decision = search.run(steps_max, now + (self.deadline - now) / shares)
+            decision = search.run(share.steps_max, share.deadline)
         except (OutOfBudget, TooManyStates) as out:
             reason = f"undecided: the search{on_key(found.key)} ran out of {out} within its budget"
             return "unknown", reason
         finally:
-            self.steps += search.steps
+            self.budget.steps += search.steps
         return self.answer(found, decision)
-
-    def lookahead(self) -> Lookahead | None:
-        if isinstance(self.machine, KvModel):
-            return self.machine.lookahead
-        return LOOKAHEADS.get(type(self.machine))
-
-    def prospects(self) -> Callable[[Sequence[Fact]], Prospect] | None:
-        """Return the machine's prospect, if any. A queue's prospect assumes that it starts
-        empty.
-        """
-        if isinstance(self.machine, QueueModel):
-            return None if self.machine.start else PROSPECTS[Queue]
-        return PROSPECTS.get(type(self.machine))
 
     def answer(self, found: Object, decision: Decision) -> Answer:
         if decision.anomaly:

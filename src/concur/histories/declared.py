@@ -2,13 +2,13 @@
 
 from msgspec.structs import replace
 
+from concur.histories.budget import Budget
 from concur.histories.check import check
 from concur.histories.history import History
 from concur.histories.linearizability.specification import Specification
 from concur.histories.places import citing
 from concur.histories.siblings import check_siblings
 from concur.histories.verdict import Verdict
-from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.catalogue import Task, parse
 from concur.histories.weaker.checker import STEPS_MAX, check_model
 from concur.machines.versioned import Versioned

@@ -1,5 +1,6 @@
 """Format values and operations for the anomaly lines of a verdict."""
 
+from collections.abc import Sequence
 from typing import Any
 
 from concur.histories.history import Operation
@@ -32,6 +33,12 @@ def describe(op: Operation) -> str:
 
 def _seconds(time_ns: int) -> str:
     return f"{time_ns / 1e9:.9f}".rstrip("0").rstrip(".") + "s"
+
+
+def indented(operations: Sequence[Operation], most: int, indent: str = "  ") -> list[str]:
+    """Describe the first `most` operations in a line each, and count the others."""
+    lines = [indent + describe(op) for op in operations[:most]]
+    return lines + [f"{indent}and {len(operations) - most} more"] * (len(operations) > most)
 
 
 def on_key(key: Any) -> str:

@@ -1,6 +1,10 @@
 """Compare values by type as well: 1 and True differ in a history, although Python equates them."""
 
-from typing import Any
+from collections.abc import Callable, Iterable
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+K = TypeVar("K")
 
 
 def identity(value: Any) -> Any:
@@ -20,3 +24,16 @@ def holds_bool(value: Any) -> bool:
     if type(value) is tuple:
         return any(map(holds_bool, value))
     return type(value) is bool
+
+
+def distinct(values: Iterable[Any]) -> list[Any]:
+    """Return the values without duplicates, distinguishing 1 from True."""
+    return list({identity(value): value for value in values}.values())
+
+
+def grouped(items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
+    """Return the items by their keys, in order of appearance."""
+    groups: dict[K, list[T]] = {}
+    for item in items:
+        groups.setdefault(key(item), []).append(item)
+    return groups

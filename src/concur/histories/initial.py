@@ -13,7 +13,7 @@ from concur.errors import BadInput
 from concur.histories import models
 from concur.histories.completions import ABSENT, NOT_FOUND, claim_of
 from concur.histories.history import History, Operation
-from concur.histories.identity import identity
+from concur.histories.identity import distinct, identity
 from concur.histories.linearizability.admission import admitted
 from concur.histories.linearizability.specification import Specification
 from concur.histories.places import citing
@@ -109,4 +109,4 @@ def _never_inserted(operations: Sequence[Operation], done: Sequence[Operation]) 
             seen += [op.value] if op.result is True else []
         elif op.f not in (*inserts, "length") and op.result is not None:
             seen.append(op.result)
-    return tuple({identity(v): v for v in seen if identity(v) not in inserted}.values())
+    return tuple(distinct(value for value in seen if identity(value) not in inserted))

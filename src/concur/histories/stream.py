@@ -36,13 +36,17 @@ an outcome, and the end states of each object that is not in its initial state.
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
+from math import inf
 from time import perf_counter
 from typing import Any, NamedTuple
 
 import msgspec
 
 from concur.errors import BadInput
+from concur.histories.budget import OutOfBudget
 from concur.histories.check import LINEARIZABLE, STEPS_MAX, check, linearize
 from concur.histories.completions import (
     ALTERED,
@@ -59,10 +63,15 @@ from concur.histories.formats.reading import history_of
 from concur.histories.history import Event, History, Operation
 from concur.histories.identity import identity
 from concur.histories.linearizability.admission import Admitted, admitted_events, dropped
-from concur.histories.linearizability.end_states import States, TooManyConfigs, Violation, Walk
-from concur.histories.linearizability.search import OutOfBudget
+from concur.histories.linearizability.end_states import (
+    Ends,
+    States,
+    TooManyConfigs,
+    Violation,
+    Walk,
+)
 from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import NEVER, Timeline, loose
+from concur.histories.linearizability.timeline import NEVER, Timeline, loose, ranked
 from concur.histories.models import model
 from concur.histories.models.set import Echoes, SetModel
 from concur.histories.places import bad_event, bad_operation, citing, part
@@ -141,7 +150,7 @@ def check_stream(
         stream.on_event(event, index)
         if progress is not None and stream.count % 4096 == 0:
             progress(stream.count)
-    valid, reason, anomaly = stream.finish()
+    valid, reason = stream.finish()
     return Verdict(
         valid=valid,
         reason=reason,
@@ -149,7 +158,7 @@ def check_stream(
         operations=stream.count,
         steps=stream.steps,
         seconds=perf_counter() - started,
-        anomaly=tuple(anomaly),
+        anomaly=tuple(stream.violation[1]) if valid is False and stream.violation else (),
     ).given(stream.outcomes)
 
 
@@ -193,12 +202,6 @@ class _Buffered:
     command: Any
     called: bool
     returned: bool = False
-
-
-Ends = tuple[tuple[Any, frozenset[int]], ...]
-"""An object's possible states, each with the event indices of the pending operations that were used
-to reach it and cannot be used again.
-"""
 
 
 class _Open(NamedTuple):
@@ -384,7 +387,7 @@ class _Stream:
             )
             obj.forget()
 
-    def finish(self) -> tuple[Valid, str, list[str]]:
+    def finish(self) -> tuple[Valid, str]:
         self.outcomes.update((call.event.f, None) for call in self.open.values())
         if self.violation is None:
             for call in self.open.values():
@@ -394,33 +397,20 @@ class _Stream:
                 if self.violation is not None:
                     break
         if self.gave_up:
-            return "unknown", self.gave_up, []
-        if self.violation is not None and isinstance(self.machine, SetModel) and self.echoes:
-            return (
-                "unknown",
-                "undecided: results may be echoes; check without streaming",
-                [],
-            )
+            return "unknown", self.gave_up
         if self.violation is not None:
-            obj, lines = self.violation
-            return (
-                False,
-                f"the operations{on_key(obj.key)} are not linearizable",
-                lines,
-            )
+            if isinstance(self.machine, SetModel) and self.echoes:
+                return "unknown", "undecided: results may be echoes; check without streaming"
+            return False, f"the operations{on_key(self.violation[0].key)} are not linearizable"
         for obj in self.objects.values():
             if obj.undecided:
-                return "unknown", obj.undecided, []
+                return "unknown", obj.undecided
         for obj in self.objects.values():
             if not (obj.sure_ends or (obj.exact and self.alone)):
                 if obj.exact:
-                    return (
-                        "unknown",
-                        "undecided: several processes return and call at equal times",
-                        [],
-                    )
-                return "unknown", f"undecided: too many unknown outcomes{on_key(obj.key)}", []
-        return True, LINEARIZABLE, []
+                    return "unknown", "undecided: several processes return and call at equal times"
+                return "unknown", f"undecided: too many unknown outcomes{on_key(obj.key)}"
+        return True, LINEARIZABLE
 
 
 @dataclass(slots=True, eq=False)
@@ -501,18 +491,14 @@ class _Object:
     def check(self, history: History) -> Verdict:
         """Run `linearize` within the remaining budgets."""
         stream = self.stream
-        verdict = linearize(
-            history,
-            stream.machine,
-            max(0.0, stream.seconds_left()),
-            max(0, stream.steps_left()),
-        )
+        limits = max(0.0, stream.seconds_left()), max(0, stream.steps_left())
+        verdict = linearize(history, stream.machine, *limits)
         stream.steps += verdict.steps
         stream.seconds += verdict.seconds
         stream.algorithms.update(verdict.algorithm.split("+"))
         return verdict
 
-    def advance(self, configs_max: int | None = None) -> None:
+    def advance(self, configs_max: float = inf) -> None:
         """Advance `ends` and `sure_ends` across the piece, both or neither.
 
         Raises Violation, OutOfBudget or TooManyConfigs.
@@ -521,37 +507,24 @@ class _Object:
         stream.algorithms.add("frontier")
         started = perf_counter()
         kept = sorted(self.piece + self.pending, key=lambda one: one.op.index)
-        order = loose([one.op for one in kept])
+        operations, commands = [one.op for one in kept], [one.command for one in kept]
+        order = loose(operations)
+        spend = stream.spender(started + stream.seconds_left())
+        new_walk = partial(Walk, States(stream.machine), operations, commands, spend, configs_max)
         try:
-            pairs = [(one.op, one.command) for one in kept]
-            spend = stream.spender(started + stream.seconds_left())
-            states = States(stream.machine)
-            walk = Walk(states, pairs, order, spend, configs_max, "up")
-            ends = _after(walk, self.ends)
+            walk = new_walk(order, "up")
+            ends = walk.ends(self.ends)
+            sure_ends: Ends = ()
             strict = stream.entangled and any(one.called or one.returned for one in kept)
             if walk.exact and not strict and self.sure_ends is self.ends:
                 sure_ends = ends
-            else:
+            elif self.sure_ends:
                 order = _strict(kept) if strict else order
-                sure_ends = _after_or_none(
-                    Walk(states, pairs, order, spend, configs_max, "down"), self.sure_ends
-                )
+                with suppress(Violation):
+                    sure_ends = new_walk(order, "down").ends(self.sure_ends)
             self.ends, self.sure_ends, self.exact = ends, sure_ends, self.exact and walk.exact
         finally:
             stream.seconds += perf_counter() - started
-
-
-def _after(walk: Walk, ends: Ends) -> Ends:
-    starts = [(walk.states.name(state), frozenset[int](), used) for state, used in ends]
-    return tuple((walk.states[name], used) for name, _, used in walk.ends(starts))
-
-
-def _after_or_none(walk: Walk, ends: Ends) -> Ends:
-    """Return the end states of the walk; none if there is no valid order."""
-    try:
-        return _after(walk, ends) if ends else ()
-    except Violation:
-        return ()
 
 
 def _strict(kept: list[_Buffered]) -> Timeline:
@@ -568,10 +541,7 @@ def _strict(kept: list[_Buffered]) -> Timeline:
             assert op.return_index is not None
             middle = 1 if one.returned else 2
             events.append((op.return_ns, middle, op.return_index, 2 * position + 1))
-    calls, returns = [0] * len(kept), [NEVER] * len(kept)
-    for rank, (_, _, _, code) in enumerate(sorted(events)):
-        (returns if code & 1 else calls)[code >> 1] = rank
-    return Timeline(calls, returns, {}, False)
+    return Timeline(*ranked(events, len(kept)), {}, False)
 
 
 def _strict_history(kept: list[_Buffered]) -> History:

@@ -103,14 +103,8 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
         """Return the verdict with `completed` set. A valid one becomes "unknown" if that is 0."""
         if completed or self.valid is not True:
             return msgspec.structs.replace(self, completed=completed)
-        return msgspec.structs.replace(
-            self,
-            valid="unknown",
-            reason=NOTHING_COMPLETED,
-            certificate=None,
-            completed=0,
-            caveat=(),
-        )
+        unproven = msgspec.structs.replace(self, certificate=None, completed=0, caveat=())
+        return msgspec.structs.replace(unproven, valid="unknown", reason=NOTHING_COMPLETED)
 
     def given(self, outcomes: Outcomes) -> Self:
         """Like `resting_on`, from `outcomes_in`. A valid verdict gets its `thin_evidence`."""

@@ -13,6 +13,7 @@ from concur.histories.linearizability.admission import admitted, dropped
 from concur.histories.linearizability.search import Search
 from concur.histories.linearizability.timeline import NEVER, Timeline, strict
 from concur.histories.polynomial import Decider
+from concur.histories.polynomial.base import Subhistory
 from tests.histories.polynomial.order_helpers import check_order
 
 Brute = Callable[[History], bool]
@@ -39,7 +40,7 @@ def object_of(history: History, specification: Any) -> Object:
 def search_verdict(operations: list[Operation], timeline: Timeline, specification: Any) -> bool:
     commands = [specification.command(op.f, op.key, op.value) for op in operations]
     everything = list(range(len(operations)))
-    search = Search(specification, operations, everything, commands, timeline, True)
+    search = Search(Subhistory(operations, everything, timeline, specification), commands, True)
     return not search.run(10**9, 1e18).anomaly
 
 
@@ -57,7 +58,7 @@ def agree(
         if number % 7 == 0:
             history = disguised(history, Stream(number, "disguised"))
         operations, positions, timeline = object_of(history, specification)
-        decision = decider(operations, positions, timeline, specification)
+        decision = decider(Subhistory(operations, positions, timeline, specification))
         if decision is None:
             answers["declined, disguised" if number % 7 == 0 else "declined"] += 1
             continue

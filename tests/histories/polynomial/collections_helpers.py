@@ -11,17 +11,16 @@ import msgspec
 
 from concur._internal.rng import Stream
 from concur.histories import History, Operation, Specification
-from concur.histories.linearizability.lookahead import PROSPECTS
 from concur.histories.linearizability.search import OutOfBudget, Search
 from concur.histories.linearizability.timeline import NEVER, Timeline
 from concur.histories.models.priority_queue import PriorityQueueModel
 from concur.histories.models.queue import QueueModel
 from concur.histories.models.stack import StackModel
 from concur.histories.polynomial import Decider
+from concur.histories.polynomial.base import Subhistory
 from concur.histories.polynomial.priority_queue import decide_priority_queue
 from concur.histories.polynomial.queue import decide_queue
 from concur.histories.polynomial.stack import decide_stack
-from concur.machines.queue import Queue
 from tests.histories.helpers import Call, brute_force, history_of
 from tests.histories.polynomial.agreement import object_of
 from tests.histories.polynomial.order_helpers import check_order
@@ -100,11 +99,9 @@ def searched(
     specification: Any, operations: list[Operation], positions: list[int], timeline: Timeline
 ) -> bool:
     commands = [specification.command(op.f, op.key, op.value) for op in operations]
-    search = Search(specification, operations, positions, commands, timeline, True)
-    if isinstance(specification, QueueModel) and not specification.start:
-        search = Search(
-            specification, operations, positions, commands, timeline, True, None, PROSPECTS[Queue]
-        )
+    search = Search(
+        Subhistory(operations, positions, timeline, specification), commands, True, looks_ahead=True
+    )
     return not search.run(10**9, perf_counter() + SEARCH_S).anomaly
 
 
@@ -118,7 +115,7 @@ def compare(kind: Kind, seeds: range) -> Counter[str]:
         unique = seed % 11 > 0
         history = small_history(kind, machine, seed, unique)
         operations, positions, timeline = object_of(history, machine)
-        decision = kind.decider(operations, positions, timeline, machine)
+        decision = kind.decider(Subhistory(operations, positions, timeline, machine))
         lost = any(op.type == "info" and op.f == kind.remove for op in operations)
         if decision is None:
             assert lost or not unique, (seed, operations)
@@ -236,7 +233,7 @@ def decide(kind: Kind, calls: list[Call]) -> bool | None:
     ordered = sorted(calls, key=lambda c: (c.process, c.type != "ok", c.call, c.end))
     machine = kind.model()
     operations, positions, timeline = object_of(history_of(ordered), machine)
-    decision = kind.decider(operations, positions, timeline, machine)
+    decision = kind.decider(Subhistory(operations, positions, timeline, machine))
     if decision is None:
         return None
     if not decision.anomaly:

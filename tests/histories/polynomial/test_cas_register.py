@@ -11,7 +11,7 @@ from concur._internal.rng import Stream
 from concur.histories import History
 from concur.histories.linearizability.admission import admitted
 from concur.histories.models import model
-from concur.histories.polynomial.base import SHOWN_MAX
+from concur.histories.polynomial.base import SHOWN_MAX, Subhistory
 from concur.histories.polynomial.cas_register import decide_cas_register
 from concur.machines.kv import KeyValue
 from concur.machines.register import Register
@@ -156,7 +156,7 @@ def test_bad_result_in_a_long_valid_history_is_found() -> None:
         chance = Stream(seed, "planted")
         clean = long_history(chance, evidence=seed % 2 == 0)
         found = object_of(history_of(clean), specification)
-        decision = decide_cas_register(*found, specification)
+        decision = decide_cas_register(Subhistory(*found, specification))
         assert decision is not None
         assert not decision.anomaly
         check_order(*found, specification, decision.order())
@@ -172,7 +172,7 @@ def test_bad_result_in_a_long_valid_history_is_found() -> None:
             told = (early, call.value[1])
             corrupted[at] = replace(call, type="ok", error=None, value=told, result=told)
         decision = decide_cas_register(
-            *object_of(history_of(corrupted), specification), specification
+            Subhistory(*object_of(history_of(corrupted), specification), specification)
         )
         assert decision is not None
         assert decision.anomaly, seed
@@ -185,7 +185,9 @@ def test_cas_decider_declines_a_value_that_was_seen_and_written_twice() -> None:
 
     def declined(*calls: Call) -> bool:
         return (
-            decide_cas_register(*object_of(history_of(list(calls)), specification), specification)
+            decide_cas_register(
+                Subhistory(*object_of(history_of(list(calls)), specification), specification)
+            )
             is None
         )
 
@@ -201,7 +203,7 @@ def test_order_is_found_for_long_histories_with_mismatches() -> None:
     for seed in range(100):
         clean = long_history(Stream(seed, "long"), 5000, 3 + seed % 20)
         found = object_of(history_of(clean), specification)
-        decision = decide_cas_register(*found, specification)
+        decision = decide_cas_register(Subhistory(*found, specification))
         assert decision is not None, seed
         check_order(*found, specification, decision.order())
 
@@ -219,7 +221,7 @@ def test_long_cycle_of_compare_and_sets_is_explained_in_few_lines() -> None:
 def explained(*calls: Call) -> list[str]:
     specification = Register()
     decision = decide_cas_register(
-        *object_of(history_of(list(calls)), specification), specification
+        Subhistory(*object_of(history_of(list(calls)), specification), specification)
     )
     assert decision is not None
     return list(decision.anomaly)

@@ -9,6 +9,7 @@ import pytest
 from concur._internal.rng import Stream
 from concur.histories import History
 from concur.histories.models import model
+from concur.histories.polynomial.base import Subhistory
 from concur.histories.polynomial.fetch_add import decide_counter
 from concur.machines.counter import Counter as CounterMachine
 from tests.histories.helpers import Call, history_of
@@ -85,7 +86,7 @@ def test_bad_total_in_a_long_valid_history_is_found() -> None:
     for seed in range(scaled(2, 20)):
         chance = Stream(seed, "planted")
         clean = long_history(chance)
-        decision = decide_counter(*object_of(history_of(clean), machine), machine)
+        decision = decide_counter(Subhistory(*object_of(history_of(clean), machine), machine))
         assert decision is not None
         assert not decision.anomaly
         told = [i for i, call in enumerate(clean) if call.f != "add" and call.call > 200]
@@ -93,7 +94,7 @@ def test_bad_total_in_a_long_valid_history_is_found() -> None:
         before = sum(call.f != "read" and call.end < clean[bad].call for call in clean)
         corrupted = clean.copy()
         corrupted[bad] = replace(clean[bad], result=before - 1)
-        decision = decide_counter(*object_of(history_of(corrupted), machine), machine)
+        decision = decide_counter(Subhistory(*object_of(history_of(corrupted), machine), machine))
         assert decision is not None
         assert decision.anomaly, seed
 
@@ -102,7 +103,10 @@ def test_counter_decider_declines_ambiguous_histories() -> None:
     machine = CounterMachine()
 
     def declined(*calls: Call) -> bool:
-        return decide_counter(*object_of(history_of(list(calls)), machine), machine) is None
+        return (
+            decide_counter(Subhistory(*object_of(history_of(list(calls)), machine), machine))
+            is None
+        )
 
     read = Call(9, "read", None, None, 0, 50, result=3)
     one, two = (Call(i, "add", None, i, 0, 10, result=i) for i in (1, 2))
@@ -115,7 +119,7 @@ def test_counter_decider_declines_ambiguous_histories() -> None:
 def test_two_fetch_adds_with_the_same_total_contradict_each_other() -> None:
     machine = CounterMachine()
     calls = [Call(i, "fetch-add", None, 1, 10 * i, 10 * i + 5, result=0) for i in range(2)]
-    decision = decide_counter(*object_of(history_of(calls), machine), machine)
+    decision = decide_counter(Subhistory(*object_of(history_of(calls), machine), machine))
     assert decision is not None
     assert decision.anomaly == [
         "process 0: fetch-add(1) -> 0, 0s to 0.000000005s (events 0-1)",

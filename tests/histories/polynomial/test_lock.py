@@ -10,6 +10,7 @@ import pytest
 from concur._internal.rng import Stream
 from concur.histories import History
 from concur.histories.models import model
+from concur.histories.polynomial.base import Subhistory
 from concur.histories.polynomial.lock import decide_lock
 from concur.machines.lock import Lock
 from tests.histories.helpers import Call, brute_force, history_of, random_calls
@@ -141,7 +142,9 @@ def test_bad_result_in_a_long_valid_history_is_found(fencing: bool) -> None:
     for seed in range(scaled(1, 20)):
         chance = Stream(seed, "planted")
         clean = long_history(chance, fencing)
-        decision = decide_lock(*object_of(history_of(clean), specification), specification)
+        decision = decide_lock(
+            Subhistory(*object_of(history_of(clean), specification), specification)
+        )
         assert decision is not None
         assert not decision.anomaly
         told = [
@@ -155,7 +158,9 @@ def test_bad_result_in_a_long_valid_history_is_found(fencing: bool) -> None:
             corrupted[bad] = replace(clean[bad], result=chance.choice(early or [("0", 10**9)]))
         else:
             corrupted[bad] = replace(clean[bad], result=99)
-        decision = decide_lock(*object_of(history_of(corrupted), specification), specification)
+        decision = decide_lock(
+            Subhistory(*object_of(history_of(corrupted), specification), specification)
+        )
         assert decision is not None
         assert decision.anomaly, seed
 
@@ -163,7 +168,7 @@ def test_bad_result_in_a_long_valid_history_is_found(fencing: bool) -> None:
 def test_two_processes_that_hold_a_lock_at_once_are_found() -> None:
     specification = model("lock")
     calls = [Call(i, "acquire", None, None, 10 * i, 10 * i + 5) for i in range(2)]
-    decision = decide_lock(*object_of(history_of(calls), specification), specification)
+    decision = decide_lock(Subhistory(*object_of(history_of(calls), specification), specification))
     assert decision is not None
     assert decision.anomaly == [
         "process 0: acquire(0) -> True, 0s to 0.000000005s (events 0-1)",
@@ -181,7 +186,7 @@ def test_double_acquire_is_explained_in_three_lines() -> None:
     ]
     again = [Call(0, "acquire", None, None, 5000 + i, 5000 + i) for i in range(2)]
     found = object_of(history_of([*turns, *again]), specification)
-    decision = decide_lock(*found, specification)
+    decision = decide_lock(Subhistory(*found, specification))
     assert decision is not None
     assert len(decision.anomaly) == 3
     assert len(decision.core) == 202
@@ -193,7 +198,7 @@ def test_holder_is_compared_by_type_and_value(initial: Any, told: Any) -> None:
     for seen in (told, initial):
         calls = [Call(0, "holder", None, None, 0, 1, result=seen)]
         found = object_of(history_of(calls), specification)
-        decision = decide_lock(*found, specification)
+        decision = decide_lock(Subhistory(*found, specification))
         assert search_verdict(found.operations, found.timeline, specification) is (seen is initial)
         assert decision is None or bool(decision.anomaly) is (seen is not initial)
 
@@ -201,4 +206,6 @@ def test_holder_is_compared_by_type_and_value(initial: Any, told: Any) -> None:
 def test_lock_decider_declines_overlapping_operations_of_one_owner() -> None:
     specification = model("lock")
     calls = [Call(i, "acquire", None, 7, 0, 10, result=i == 0) for i in range(2)]
-    assert decide_lock(*object_of(history_of(calls), specification), specification) is None
+    assert (
+        decide_lock(Subhistory(*object_of(history_of(calls), specification), specification)) is None
+    )

@@ -6,6 +6,7 @@ from dataclasses import replace
 from concur._internal.rng import Stream
 from concur.histories.models.queue import QueueModel
 from concur.histories.polynomial import DECIDERS
+from concur.histories.polynomial.base import Subhistory
 from concur.histories.polynomial.queue import decide_queue
 from concur.machines.queue import Queue
 from tests.histories.helpers import Ask, Call, history_of, random_calls
@@ -76,7 +77,7 @@ def test_pending_dequeues_take_the_blocking_values() -> None:
 
 def explained(calls: list[Call]) -> list[str]:
     machine = QueueModel()
-    decision = decide_queue(*object_of(history_of(calls), machine), machine)
+    decision = decide_queue(Subhistory(*object_of(history_of(calls), machine), machine))
     assert decision is not None
     return list(decision.anomaly)
 
@@ -111,7 +112,7 @@ def test_lengths_agree_with_the_search() -> None:
         calls = random_calls(chance, machine, asks, 9, 3, chance.choice([2, 6]), pending, wrong=0.4)
         history = history_of(calls, chance=chance)
         one = object_of(history, machine)
-        found = decide_queue(one.operations, one.positions, one.timeline, machine)
+        found = decide_queue(Subhistory(one.operations, one.positions, one.timeline, machine))
         answers[None if found is None else not found.anomaly] += 1
         if found is None:
             continue

@@ -11,6 +11,7 @@ from concur._internal.rng import Stream
 from concur.histories import History
 from concur.histories.models import model
 from concur.histories.polynomial import DECIDERS
+from concur.histories.polynomial.base import Subhistory
 from concur.histories.polynomial.register import decide_register
 from concur.machines.kv import KeyValue
 from concur.machines.register import Register
@@ -109,7 +110,7 @@ def test_bad_read_in_a_long_valid_history_is_found() -> None:
         chance = Stream(seed, "planted")
         clean = long_history(chance)
         found = object_of(history_of(clean), specification)
-        decision = decide_register(*found, specification)
+        decision = decide_register(Subhistory(*found, specification))
         assert decision is not None
         assert not decision.anomaly
         check_order(*found, specification, decision.order())
@@ -118,7 +119,9 @@ def test_bad_read_in_a_long_valid_history_is_found() -> None:
         gone = [c.result for c in clean if c.f == "read" and c.end < clean[bad].call - 300]
         corrupted = clean.copy()
         corrupted[bad] = replace(clean[bad], result=chance.choice(gone))
-        decision = decide_register(*object_of(history_of(corrupted), specification), specification)
+        decision = decide_register(
+            Subhistory(*object_of(history_of(corrupted), specification), specification)
+        )
         assert decision is not None
         assert decision.anomaly, seed
 
@@ -128,7 +131,9 @@ def test_register_decider_declines_ambiguous_histories() -> None:
 
     def declined(*calls: Call) -> bool:
         return (
-            decide_register(*object_of(history_of(list(calls)), specification), specification)
+            decide_register(
+                Subhistory(*object_of(history_of(list(calls)), specification), specification)
+            )
             is None
         )
 
@@ -148,7 +153,9 @@ def test_two_values_that_each_precede_the_other_are_explained() -> None:
         Call(0, "write", None, 2, 20, 30),
         Call(1, "read", None, None, 40, 50, result=1),
     ]
-    decision = decide_register(*object_of(history_of(calls), specification), specification)
+    decision = decide_register(
+        Subhistory(*object_of(history_of(calls), specification), specification)
+    )
     assert decision is not None
     assert decision.anomaly == [
         "1 came before 2, because the first of these returned before the second was called:",

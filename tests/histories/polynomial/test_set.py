@@ -9,6 +9,7 @@ import pytest
 from concur._internal.rng import Stream
 from concur.histories import History
 from concur.histories.models import model
+from concur.histories.polynomial.base import Subhistory
 from concur.histories.polynomial.set import decide_set
 from tests.histories.helpers import Call, history_of
 from tests.histories.models.generate import small_history
@@ -134,7 +135,9 @@ def test_bad_result_in_a_long_valid_history_is_found(whole: bool) -> None:
     for seed in range(scaled(2, 12)):
         chance = Stream(seed, "planted")
         clean = long_history(chance, whole, scaled(1000, 3000))
-        decision = decide_set(*object_of(history_of(clean), specification), specification)
+        decision = decide_set(
+            Subhistory(*object_of(history_of(clean), specification), specification)
+        )
         assert decision is not None
         assert not decision.anomaly
         added = {call.value: call for call in clean if call.f == "add"}
@@ -158,7 +161,9 @@ def test_bad_result_in_a_long_valid_history_is_found(whole: bool) -> None:
                     corrupted[at] = replace(call, result=False)
                     break
         assert corrupted != clean
-        decision = decide_set(*object_of(history_of(corrupted), specification), specification)
+        decision = decide_set(
+            Subhistory(*object_of(history_of(corrupted), specification), specification)
+        )
         assert decision is not None
         assert decision.anomaly, seed
 
@@ -167,7 +172,12 @@ def test_set_decider_declines_ambiguous_histories() -> None:
     specification = model("set")
 
     def declined(*calls: Call) -> bool:
-        return decide_set(*object_of(history_of(list(calls)), specification), specification) is None
+        return (
+            decide_set(
+                Subhistory(*object_of(history_of(list(calls)), specification), specification)
+            )
+            is None
+        )
 
     adds = [Call(i, "add", None, 1, 0, 10) for i in range(5)]
     read = Call(9, "read", None, None, 0, 50, result=(1,))
@@ -185,7 +195,7 @@ def test_reads_that_contradict_each_other_are_both_named() -> None:
         Call(3, "read", None, None, 0, 5, result=(1,)),
         Call(4, "read", None, None, 0, 5, result=(2,)),
     ]
-    decision = decide_set(*object_of(history_of(calls), specification), specification)
+    decision = decide_set(Subhistory(*object_of(history_of(calls), specification), specification))
     assert decision is not None
     assert decision.anomaly == [
         "process 3: read() -> (1,), 0s to 0.000000005s (events 2-4)",
@@ -202,7 +212,7 @@ def test_a_read_of_1_after_a_read_of_true_is_not_the_same() -> None:
         Call(2, "read", None, None, 20, 30, result=(True,)),
         Call(3, "read", None, None, 40, 50, result=(1,)),
     ]
-    decision = decide_set(*object_of(history_of(calls), specification), specification)
+    decision = decide_set(Subhistory(*object_of(history_of(calls), specification), specification))
     assert decision is not None
     assert decision.anomaly[-1] == "  but the first lacks 1, and the second lacks True"
 
@@ -216,6 +226,6 @@ def test_reads_that_are_named_contradict_each_other_though_another_was_called_la
         Call(7, "read", None, None, 6, 120, result=("a", "c")),
     ]
     found = object_of(history_of(calls), specification)
-    decision = decide_set(*found, specification)
+    decision = decide_set(Subhistory(*found, specification))
     assert decision is not None
     assert [found.operations[p].result for p in decision.core] == [("a", "b"), ("a", "c")]

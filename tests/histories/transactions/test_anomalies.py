@@ -17,6 +17,7 @@ from concur.histories import (
     isolation_levels,
     model,
 )
+from concur.histories.budget import Budget
 from concur.histories.declared import check_declared, needs_registers
 from concur.histories.transactions import polygraph
 from concur.histories.transactions.certificate import verify_order
@@ -26,7 +27,6 @@ from concur.histories.transactions.levels import LEVELS
 from concur.histories.transactions.reads import Reads
 from concur.histories.transactions.transaction import Transactions
 from concur.histories.weaker import check_consistency, implies, parse
-from concur.histories.weaker.budget import Budget
 from tests.histories.transactions.generate import multiversion_store, written
 from tests.scale import scaled
 

@@ -6,13 +6,13 @@ from random import Random
 import pytest
 
 from concur.histories import check_transactions, isolation_levels
+from concur.histories.budget import Budget
 from concur.histories.transactions import polygraph
 from concur.histories.transactions.core import violation_among
 from concur.histories.transactions.levels import LEVELS
 from concur.histories.transactions.reads import Reads
 from concur.histories.transactions.transaction import Transactions
 from concur.histories.transactions.validator import defects
-from concur.histories.weaker.budget import Budget
 from tests.histories.transactions.brute import RULES, levels_of_order, levels_that_hold
 from tests.histories.transactions.generate import history_of, random_transactions
 from tests.scale import scaled

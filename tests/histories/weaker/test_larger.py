@@ -7,10 +7,10 @@ import pytest
 
 from concur._internal.rng import Stream
 from concur.histories import History, check
+from concur.histories.budget import Budget
 from concur.histories.linearizability.timeline import strict
 from concur.histories.weaker import check_consistency
 from concur.histories.weaker.accesses import Accesses
-from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.causal import causal_order
 from concur.histories.weaker.k_atomic import _search
 from concur.histories.weaker.sequential import sequential, sequential_registers

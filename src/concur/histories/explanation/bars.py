@@ -14,6 +14,7 @@ from rich.cells import cell_len
 from concur._internal.plural import listed
 from concur.histories.explanation import phrases
 from concur.histories.formats.base import plain
+from concur.histories.identity import distinct
 
 if TYPE_CHECKING:
     from concur.histories.explanation.explanation import Explanation, Shown
@@ -76,7 +77,7 @@ def draw(found: "Explanation", width: int) -> str:
     shown = chosen(found)
     if not shown:
         return ""
-    several = len(phrases.distinct(one.op.key for one in shown)) > 1
+    several = len(distinct(one.op.key for one in shown)) > 1
     labels = {one.number: _label(one, key=several) for one in shown}
     rooms = {number: float(cell_len(label) + 5) for number, label in labels.items()}
     layout = Layout(shown, rooms, 1.0)

@@ -15,7 +15,7 @@ from concur.histories.explanation.reduction import Reduced, Reduction
 from concur.histories.explanation.stuck import Stuck, stuck
 from concur.histories.formats.base import plain
 from concur.histories.history import History, Operation
-from concur.histories.identity import identity
+from concur.histories.identity import distinct, identity
 from concur.histories.jepsen.tally import Tally
 from concur.histories.linearizability.admission import admitted
 from concur.histories.linearizability.specification import Specification
@@ -200,13 +200,19 @@ def explain(
     if verdict.valid is not False:
         raise ValueError(f"nothing to explain: {verdict.reason}")
     if isinstance(verdict, TransactionVerdict):
-        return _transactions(history, verdict)
+        shown = _as_recorded(history.operations(), verdict.core)  # which the checker has reduced
+        explanation = _unreduced(history, verdict.reason, shown, verdict.anomaly)
+        return msgspec.structs.replace(explanation, anomalies=verdict.anomalies)
     if isinstance(verdict, Tally):
         return _example(history, verdict)
     if isinstance(machine, str):
         machine = model(machine or history.model)
     if verdict.consistency != "linearizable":
-        return _weaker(history, machine, verdict)
+        # The operations that the verdict names may be consistent on their own.
+        named = _named(verdict, admitted(history, machine).operations())
+        shown = _as_recorded(history.operations(), named)
+        title = _title(shown, verdict.consistency)
+        return _unreduced(history, title, shown, [verdict.reason, *_repeated(verdict)])
     deadline = perf_counter() + budget_s
     reduction = Reduction(history, machine, (1 - STATES_SHARE) * budget_s)
     named = _named(verdict, reduction.operations)
@@ -214,7 +220,7 @@ def explain(
     minimal = reduction.history(reduced.shown, history.model)
     operations = history.operations()
     others = len(history) - len(reduced.shown)
-    subject = phrases.subject(machine, phrases.distinct(operations[p].key for p in reduced.shown))
+    subject = phrases.subject(machine, distinct(operations[p].key for p in reduced.shown))
     found, among = None, ALONE
     if len(reduced.shown) <= phrases.DRAWN_MAX:
         if reduced.last is not None:
@@ -222,7 +228,8 @@ def explain(
             culprit = reduction.operations[reduced.last]
             found = stuck(seen, machine, culprit, operations[reduced.last], deadline)
         shown = _shown(operations, reduced)
-        lines = _lines(history, machine, shown, reduced, subject, among, found)
+        about = _culprit_lines(shown, subject, among, found) if found else []
+        lines = _lines(history, machine, shown, reduced, about)
     else:
         shown = _as_recorded(operations, named or sorted(reduced.shown))
         lines = [
@@ -262,7 +269,7 @@ def _context(
     if others and len(reduced.essential) > 1 and not reduced.ended:
         return list(reduction.forms(reduced.shown).values()), ALONE
     seen = reduction.whole(last)
-    keys = phrases.distinct(op.key for op in seen)
+    keys = distinct(op.key for op in seen)
     of = "" if len(keys) != 1 or keys[0] is None else f" on {phrases.value(keys[0])}"
     return seen, f"all operations{of}" if others else "these operations"
 
@@ -287,21 +294,16 @@ def _repeated(verdict: Verdict) -> tuple[str, ...]:
 
 def _shown(operations: Sequence[Operation], reduced: Reduced) -> tuple[Shown, ...]:
     essential = set(reduced.essential)
-    return tuple(
-        Shown(
-            number + 1,
-            position,
-            operations[position] if keep else forgotten(operations[position]),
-            operations[position],
-            position in essential,
-            position == reduced.last,
-        )
-        for number, (position, keep) in enumerate(sorted(reduced.shown.items()))
-    )
+    shown = []
+    for number, (position, keep) in enumerate(sorted(reduced.shown.items()), 1):
+        recorded, is_culprit = operations[position], position == reduced.last
+        op = recorded if keep else forgotten(recorded)
+        shown.append(Shown(number, position, op, recorded, position in essential, is_culprit))
+    return tuple(shown)
 
 
 def _title(shown: Sequence[Shown], consistency: str) -> str:
-    keys = phrases.distinct(one.op.key for one in shown)
+    keys = distinct(one.op.key for one in shown)
     title = f"Why the history is not {consistency}"
     if len(keys) == 1 and keys[0] is not None:
         title += f" on {phrases.value(keys[0])}"
@@ -316,9 +318,7 @@ def _lines(
     machine: Specification,
     shown: Sequence[Shown],
     reduced: Reduced,
-    subject: str,
-    among: str,
-    found: Stuck | None,
+    about_culprit: list[str],
 ) -> list[str]:
     clock = phrases.Clock(_times(shown))
     essential = [one for one in shown if one.essential]
@@ -340,9 +340,7 @@ def _lines(
     if reduced.alike:
         many = counted(reduced.alike, "more operation")
         lines.append(f"{many} wrote a matching value, but had also been overwritten.")
-    culprit = next((one for one in shown if one.culprit), None)
-    if culprit is not None and found is not None:
-        lines += _culprit_lines(culprit, subject, among, found)
+    lines += about_culprit
     if len(shown) == 1 and not isinstance(machine, Counter | SetModel | Lock):
         lines += _origin_lines(history, machine, shown[0], clock)
     if len(essential) > 1 and reduced.certain:
@@ -388,8 +386,9 @@ def _precedence(shown: Sequence[Shown]) -> list[str]:
     return [f"Real-time order: {'; '.join(pairs_text)}."] if ends else []
 
 
-def _culprit_lines(culprit: Shown, subject: str, among: str, found: Stuck) -> list[str]:
+def _culprit_lines(shown: Sequence[Shown], subject: str, among: str, found: Stuck) -> list[str]:
     """Describe the states that the culprit could see, and its possible outcomes in them."""
+    culprit = next(one for one in shown if one.culprit)
     number = f"#{culprit.number}"
     states = listed(found.states, "or") + (" or something else" if found.more_states else "")
     lines = [
@@ -420,35 +419,15 @@ def _origin_lines(
     brought = [one for one in history.operations() if phrases.carries(one, op.key, value)]
     if not brought:
         return [f"No operation in the history writes {phrases.value(value)}."]
+    name, text = phrases.value(value), phrases.sentence(brought[0], brought[0], clock)
     if all(one.type == "fail" and one.f == "write" for one in brought):
-        text = phrases.sentence(brought[0], brought[0], clock)
-        return [
-            f"Every write of {phrases.value(value)} failed, and must have had no effect: {text}."
-        ]
+        return [f"Every write of {name} failed, and must have had no effect: {text}."]
     if op.return_ns is not None and all(one.call_ns > op.return_ns for one in brought):
-        text = phrases.sentence(brought[0], brought[0], clock)
-        return [f"{phrases.value(value)} was written only later: {text}."]
+        return [f"{name} was written only later: {text}."]
     return []
 
 
 # --- weaker consistency models --------------------------------------------------------------------
-
-
-def _transactions(history: History, verdict: TransactionVerdict) -> Explanation:
-    """Show the verdict's anomalies, which the checker has already reduced."""
-    raw = history.operations()
-    return Explanation(
-        title=verdict.reason,
-        minimal=FileHistory.of((raw[position] for position in verdict.core), history.model),
-        essential=verdict.core,
-        supporting=(),
-        others=len(history) - len(verdict.core),
-        complete=False,
-        shown=_as_recorded(raw, verdict.core),
-        lines=tuple(map(plain, verdict.anomaly)),
-        anomalies=verdict.anomalies,
-        places=_places(history),
-    )
 
 
 def _example(history: History, tally: Tally) -> Explanation:
@@ -460,31 +439,19 @@ def _example(history: History, tally: Tally) -> Explanation:
         for number, (at, op) in enumerate(found.items(), 1)
     )
     lines = [f"{tally.argument}:", *_listed(shown, shown, phrases.Clock(_times(shown)))]
+    return _unreduced(history, f"Why the history fails the {tally.consistency} check", shown, lines)
+
+
+def _unreduced(
+    history: History, title: str, shown: tuple[Shown, ...], lines: Sequence[str]
+) -> Explanation:
+    """Return an explanation that shows the operations that a checker has chosen."""
     return Explanation(
-        title=f"Why the history fails the {tally.consistency} check",
-        minimal=FileHistory.of(found.values(), history.model),
-        essential=tuple(found),
+        title=title,
+        minimal=FileHistory.of((one.recorded for one in shown), history.model),
+        essential=tuple(one.position for one in shown),
         supporting=(),
         others=len(history) - len(shown),
-        complete=False,
-        shown=shown,
-        lines=tuple(map(plain, lines)),
-        places=_places(history),
-    )
-
-
-def _weaker(history: History, machine: Specification, verdict: Verdict) -> Explanation:
-    """Show the verdict's lines and the operations it names, which alone may be consistent."""
-    named = _named(verdict, admitted(history, machine).operations())
-    raw = history.operations()
-    shown = _as_recorded(raw, named)
-    lines = [verdict.reason, *_repeated(verdict)]
-    return Explanation(
-        title=_title(shown, verdict.consistency),
-        minimal=FileHistory.of((raw[position] for position in named), history.model),
-        essential=tuple(named),
-        supporting=(),
-        others=len(history) - len(named),
         complete=False,
         shown=shown,
         lines=tuple(map(plain, lines)),

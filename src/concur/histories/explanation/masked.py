@@ -12,14 +12,9 @@ import msgspec
 
 from concur.histories.history import Operation
 from concur.histories.linearizability.specification import Specification
+from concur.histories.models.base import Sentinel
 
-
-class _Mask:
-    def __repr__(self) -> str:
-        return "MASKED"
-
-
-MASKED: Any = _Mask()
+MASKED: Any = Sentinel("MASKED")
 """The result of an `ok` operation that matches any outcome."""
 
 

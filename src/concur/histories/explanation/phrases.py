@@ -364,11 +364,6 @@ def _key(name: Any) -> str:
 # --- lists ----------------------------------------------------------------------------------------
 
 
-def distinct(keys: Iterable[Any]) -> list[Any]:
-    """Return the keys without duplicates, distinguishing 1 from True."""
-    return list({identity(key): key for key in keys}.values())
-
-
 def carries(op: Operation, key: Any, of: Any) -> bool:
     """Return whether the operation writes, adds or swaps in the value `of` at `key`."""
     if op.f == "txn" and isinstance(op.value, tuple):

@@ -15,6 +15,7 @@ from concur._internal.drawing.page import titled_page
 from concur.histories.explanation import phrases
 from concur.histories.explanation.bars import Layout, chosen, foot
 from concur.histories.formats.base import plain
+from concur.histories.identity import distinct
 from concur.histories.places import citing
 
 if TYPE_CHECKING:
@@ -89,7 +90,7 @@ def _paragraphs(found: "Explanation") -> list[str]:
 
 def _drawn(found: "Explanation", style: str) -> str:
     shown = chosen(found)
-    several = len(phrases.distinct(one.op.key for one in shown)) > 1
+    several = len(distinct(one.op.key for one in shown)) > 1
     labels = {one.number: f"#{one.number} {phrases.label(one.op, key=several)}" for one in shown}
     rooms = {number: width(label, FONT_PX) + 18 for number, label in labels.items()}
     layout = Layout(shown, rooms, GAP)

@@ -14,12 +14,14 @@ from concur.histories.check import linearize
 from concur.histories.explanation.masked import Masked, masked
 from concur.histories.explanation.registers import OneRegister
 from concur.histories.history import History, Operation
-from concur.histories.identity import identity
-from concur.histories.linearizability.admission import Admitted, admitted, dropped, separate
+from concur.histories.identity import distinct, grouped, identity
+from concur.histories.linearizability.admission import Admitted, admitted
+from concur.histories.linearizability.relevant import Relevant
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import Timeline, loose
 from concur.histories.models.nondeterministic import Nondeterministic
 from concur.histories.models.set import SetModel
+from concur.histories.polynomial.base import Subhistory
 from concur.histories.verdict import Verdict
 
 CHECK_STEPS_MAX = 20_000
@@ -42,19 +44,13 @@ class SubsetChecker:
 
     def __init__(self, history: History, machine: Specification, budget_s: float) -> None:
         self.end = perf_counter() + budget_s
-        self.deadline = (
-            self.end - budget_s / 8
-        )  # the rest is reserved for the supporting operations
+        self.deadline = self.end - budget_s / 8  # the rest is for the supporting operations
         self.machine = machine
         self.raw = history.operations()
         self.operations = admitted(history, machine).operations()
-        self.commands: dict[int, Any] = {}
+        self.relevant = Relevant(self.operations, machine)
+        self.commands = dict(zip(self.relevant.numbers, self.relevant.commands, strict=True))
         self.inconclusive = False  # whether a check was undecided
-        for number, op in enumerate(self.operations):
-            if not dropped(op):
-                command = machine.command(op.f, op.key, op.value)
-                if op.type != "info" or not machine.read_only(command):
-                    self.commands[number] = command
         self.timeline: Timeline = loose(self.operations)
         self.register: OneRegister | None = None
         self.scope = list(self.commands)
@@ -77,40 +73,40 @@ class SubsetChecker:
         Each element of a set is an object once reads of the whole set are forgotten. All operations
         together follow as the last candidate.
         """
-        numbers = list(self.commands)
+        relevant, numbers = self.relevant, list(self.commands)
+        keys = dict(zip(numbers, relevant.keys, strict=True))
+        last = []
         if isinstance(self.machine, SetModel):
-            found: dict[Any, list[int]] = {}
-            for number in numbers:
-                op = self.operations[number]
-                if op.f != "read":
-                    found.setdefault(identity((op.key, op.value)), []).append(number)
-            return [*sorted(found.values(), key=len), numbers]
-        keys = [self.machine.key(command) for command in self.commands.values()]
-        if None in keys:
-            operations = [self.operations[number] for number in numbers]
-            if not separate(self.machine, operations, list(self.commands.values())):
-                return [numbers]
-            keys = [op.key for op in operations]
-        found = {}
-        for number, key in zip(numbers, keys, strict=True):
-            found.setdefault(identity(key), []).append(number)
-        return sorted(found.values(), key=len)
+            pairs = zip(numbers, relevant.operations, strict=True)
+            keys, last = {n: (op.key, op.value) for n, op in pairs if op.f != "read"}, [numbers]
+        elif relevant.several:
+            keys = {number: self.operations[number].key for number in numbers}
+        elif None in relevant.keys:
+            return [numbers]
+        return sorted(grouped(keys, lambda n: identity(keys[n])).values(), key=len) + last
 
-    def enter(self, scope: list[int]) -> None:
-        """Restrict further checks to the operations in `scope`."""
-        self.scope = scope
-        self.set_ended(ended=False)
-        if len({identity(self.operations[p].key) for p in scope}) == 1:
-            self.register = OneRegister(self.machine, self.operations, scope, self.timeline)
+    def enter(self, scope: list[int], *, ended: bool = False) -> None:
+        """Restrict further checks to `scope`, and set whether the others keep their return times.
 
-    def set_ended(self, *, ended: bool) -> None:
-        """Set whether the other operations keep their return times.
-
-        Also disables the register rule, which is only sound for forgotten operations.
+        The register rule is only sound for forgotten operations, so `ended` disables it.
         """
+        self.scope = scope
         self.ended = ended
         self.register = None
         self._contradictory.clear()
+        if not ended and len(distinct(self.operations[p].key for p in scope)) == 1:
+            self.register = OneRegister(
+                Subhistory(self.operations, scope, self.timeline, self.machine)
+            )
+
+    def last_of(self, some: Iterable[int]) -> int:
+        """Return the operation that returned last."""
+        return max(some, key=self.timeline.returns.__getitem__)
+
+    def returned_by(self, rank: int) -> list[int]:
+        """Return the operations in scope that had returned by `rank`, in that order."""
+        returns = self.timeline.returns
+        return sorted((p for p in self.scope if returns[p] <= rank), key=returns.__getitem__)
 
     def whole(self, last: int) -> list[Operation]:
         """Return all operations on the object as of the return of `last`.

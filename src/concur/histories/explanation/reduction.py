@@ -38,6 +38,7 @@ If a check is undecided, the operation stays.
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from time import perf_counter
 from typing import NamedTuple
 
@@ -85,9 +86,7 @@ class Reduced(NamedTuple):
 
 
 def minimise(
-    items: list[int],
-    test: Callable[[list[int]], bool],
-    stop: Callable[[], bool] = lambda: False,
+    items: list[int], test: Callable[[list[int]], bool], stop: Callable[[], bool]
 ) -> list[int]:
     """Remove as many items as possible, last ones first, while `test` stays true.
 
@@ -140,9 +139,7 @@ class Reduction(SubsetChecker):
         returns = self.timeline.returns
         done = sorted(p for p in everything if returns[p] < NEVER)
         kept, scope, ended = self.least or (done, everything, False)
-        self.enter(scope)
-        if ended:
-            self.set_ended(ended=True)
+        self.enter(scope, ended=ended)
         return self.undecided(kept)
 
     def undecided(self, kept: list[int]) -> Reduced:
@@ -150,7 +147,7 @@ class Reduction(SubsetChecker):
 
         Shows `kept` alone if it is small and invalid by itself, and otherwise the whole prefix.
         """
-        last = max(kept, key=self.timeline.returns.__getitem__)
+        last = self.last_of(kept)
         self.deadline = perf_counter() + GRACE_S
         fits = len(kept) <= FEW and self.fits(kept, last, {})
         if fits or (len(kept) <= FEW and not self.ended):  # invalid whatever else is shown
@@ -164,27 +161,21 @@ class Reduction(SubsetChecker):
         """If many of `kept` are essential, look for a smaller set by keeping return times."""
         if len(kept) <= MANY or self.ended:
             return None
-        returns = self.timeline.returns
-        end = max(map(returns.__getitem__, kept))
-        done = sorted((p for p in self.scope if returns[p] <= end), key=returns.__getitem__)
+        done = self.returned_by(self.timeline.returns[self.last_of(kept)])
         last = sorted(done[-MANY:])
         if self.contradictory(last):
             return self.explained(last)
         if not self.dense(kept):
             return None
         scope, deadline = self.scope, self.deadline
-        found = self.reduce_ended(done)
+        self.enter(scope, ended=True)
+        window = self.window(done[-WINDOW_MAX:])
+        found = self.explained(window) if window else None
         if found is None or 2 * len(found.essential) > len(kept):
             self.deadline = deadline
             self.enter(scope)
             return None
         return found
-
-    def reduce_ended(self, done: list[int]) -> Reduced | None:
-        """Reduce a window at the end of `done`, with the other operations' return times kept."""
-        self.set_ended(ended=True)
-        kept = self.window(done[-WINDOW_MAX:])
-        return self.explained(kept) if kept else None
 
     def dense(self, kept: list[int]) -> bool:
         """Return whether most of `kept` seem essential, or there are too many to find out."""
@@ -198,17 +189,17 @@ class Reduction(SubsetChecker):
         """Minimise `kept` and add supporting operations. Return None if no valid choice is
         found.
         """
-        last = max(kept, key=self.timeline.returns.__getitem__)
+        last = self.last_of(kept)
         kept = self.minimal(kept, last)
         if self.least is None or len(kept) < len(self.least[0]):
             self.least = kept, self.scope, self.ended
-        last = max(kept, key=self.timeline.returns.__getitem__)
+        last = self.last_of(kept)
         self.deadline = self.end
         supporting = self.supporting(kept, last)
         ended = [p for p in supporting if self.returned(p, last)]
         again = self.minimal(sorted({*kept, *ended}), last)
         if again != kept and len(again) <= len(kept):
-            last = max(again, key=self.timeline.returns.__getitem__)
+            last = self.last_of(again)
             kept, supporting = again, self.supporting(again, last)
         minimal = self.is_minimal(kept)
         others = set(self.others(kept))
@@ -216,8 +207,8 @@ class Reduction(SubsetChecker):
         alike = set(self.others(kept, overwritten=True)) - others - set(supporting)
         if ended and not alike:
             all_ = sorted(kept + ended)
-            kept = self.minimal(all_, last, lambda some: self.contradictory(some, overwritten=True))
-            last = max(kept, key=self.timeline.returns.__getitem__)
+            kept = self.minimal(all_, last, overwritten=True)
+            last = self.last_of(kept)
             left = [p for p in sorted(set(all_).difference(kept)) if self.changes(p)]
             supporting, ended = sorted({*supporting, *left} - set(kept)), []
         shown = self.as_recorded(kept, supporting, ended, last)
@@ -235,14 +226,9 @@ class Reduction(SubsetChecker):
                 return False
         return not self.inconclusive
 
-    def minimal(
-        self,
-        kept: list[int],
-        last: int,
-        contradictory: Callable[[list[int]], bool] | None = None,
-    ) -> list[int]:
+    def minimal(self, kept: list[int], last: int, *, overwritten: bool = False) -> list[int]:
         """Forget operations of `kept` while the contradiction remains, observers first."""
-        test = contradictory or self.contradictory
+        test = partial(self.contradictory, overwritten=overwritten)
         changing = [last, *(p for p in kept if p != last and self.changes(p))]
         known = set(changing)
         observing = [p for p in kept if p not in known]
@@ -267,11 +253,8 @@ class Reduction(SubsetChecker):
         """Start from a window that ends at the last operation that the verdict names."""
         returns = self.timeline.returns
         known = [p for p in named if p in self.commands and returns[p] < NEVER]
-        self.enter(self.object_of(known))
-        if ended:
-            self.set_ended(ended=True)
-        end = max((returns[p] for p in known), default=-1)
-        done = sorted((p for p in self.scope if returns[p] <= end), key=returns.__getitem__)
+        self.enter(self.object_of(known), ended=ended)
+        done = self.returned_by(max((returns[p] for p in known), default=-1))
         return self.window(done[-WINDOW_MAX:]) if done else []
 
     def from_prefix(self) -> list[int]:
@@ -281,8 +264,7 @@ class Reduction(SubsetChecker):
             if self.check_kept(found, (), STEPS_MAX).valid is False:
                 self.enter(found)
                 break
-        returns = self.timeline.returns
-        done = sorted((p for p in self.scope if returns[p] < NEVER), key=returns.__getitem__)
+        done = self.returned_by(NEVER - 1)
         low, high = 0, len(done) - 1  # bounds on the first invalid return
         while low < high:
             middle = (low + high) // 2

@@ -31,15 +31,9 @@ from typing import Any
 
 from concur.histories.history import Operation
 from concur.histories.identity import identity
-from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import Timeline
-from concur.histories.models.kv import KvModel
-from concur.histories.models.register import CasRegisterModel, RegisterModel
-from concur.machines.kv import KeyValue
-from concur.machines.register import Register
+from concur.histories.linearizability.end_states import OVERWRITE
+from concur.histories.polynomial.base import READS, Subhistory
 
-KINDS = (Register, RegisterModel, CasRegisterModel, KeyValue, KvModel)
-READS = frozenset({"read", "get"})
 OVERWRITES = frozenset({"write", "put", "delete", "cas"})
 NEEDED_MAX = 10_000
 """If more values than this have observers, no write is removed."""
@@ -48,19 +42,14 @@ NEEDED_MAX = 10_000
 class OneRegister:
     """The writes and appends of one register, as positions indexed by value."""
 
-    def __init__(
-        self,
-        machine: Specification,
-        operations: Sequence[Operation],
-        positions: Sequence[int],
-        timeline: Timeline,
-    ) -> None:
+    def __init__(self, part: Subhistory) -> None:
+        operations, positions, timeline, machine = part
         self.operations = operations
         self.calls, self.returns = timeline.calls, timeline.returns
         self.absent = identity(getattr(machine, "start", None))
         self.writers: dict[Any, list[int]] = {}  # value -> the operations that produce it
         self.appends: dict[Any, list[int]] = {}  # suffix -> the operations that append it
-        self.applies = type(machine) in KINDS
+        self.applies = type(machine) in OVERWRITE
         kinds = set()
         for position in positions:
             op = operations[position]

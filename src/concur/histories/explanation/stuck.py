@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from concur.histories.budget import Undecided
 from concur.histories.check import linearize
 from concur.histories.explain import PHRASE_CHARS_MAX
 from concur.histories.explanation import phrases
@@ -62,21 +63,16 @@ def stuck(
     try:
         seen, more = _enumerate(marked, watched, 0, deadline)
         states = sorted({state for state, _ in seen})
+        results, more_outcomes = seen, False  # each state determines the outcome
         if more:  # the further states may have the same outcomes
             results, more_outcomes = _enumerate(marked, watched, 1, deadline)
-            outcomes = sorted({outcome for _, outcome in results} - {""})
-        else:  # each state determines the outcome
-            more_outcomes, outcomes = False, sorted({outcome for _, outcome in seen} - {""})
-    except _Unknown:
+        outcomes = sorted({outcome for _, outcome in results} - {""})
+    except Undecided:
         return None
     if not seen:
         return None
     more_outcomes &= bool(outcomes)
     return Stuck(tuple(states[:SHOWN_MAX]), tuple(outcomes[:SHOWN_MAX]), more, more_outcomes)
-
-
-class _Unknown(Exception):
-    """The budget ran out before the enumeration was complete."""
 
 
 def _enumerate(
@@ -90,10 +86,10 @@ def _enumerate(
     while True:
         left = deadline - perf_counter()
         if left <= 0:
-            raise _Unknown
+            raise Undecided
         verdict = linearize(history, specification, left, STEPS_MAX, certificate=True)
         if verdict.valid == "unknown":
-            raise _Unknown
+            raise Undecided
         if verdict.valid is False:
             return seen, False
         if len(seen) == SHOWN_MAX:

@@ -13,55 +13,28 @@ from contextlib import contextmanager
 
 from concur._internal.paths import FilePath, path_text
 from concur.errors import BadInput
+from concur.histories.formats import edn, json_array, jsonl, porcupine, transactions
 from concur.histories.formats.base import Format as Format
 from concur.histories.formats.base import Source as Source
 from concur.histories.formats.base import opened
 from concur.histories.formats.base import plain as plain
 from concur.histories.formats.edn import EdnWriter as EdnWriter
-from concur.histories.formats.edn import edn_events, looks_like_edn
 from concur.histories.formats.edn import read_edn as read_edn
 from concur.histories.formats.edn import write_edn as write_edn
 from concur.histories.formats.elle import as_transactions
-from concur.histories.formats.json_array import json_array_events, looks_like_json_array
 from concur.histories.formats.jsonl import JsonlWriter as JsonlWriter
-from concur.histories.formats.jsonl import jsonl_events, looks_like_jsonl
 from concur.histories.formats.jsonl import read_jsonl as read_jsonl
 from concur.histories.formats.jsonl import write_jsonl as write_jsonl
-from concur.histories.formats.porcupine import (
-    looks_like_history_txt,
-    looks_like_porcupine_log,
-    porcupine_events,
-)
 from concur.histories.formats.reading import admitted, located, whole
-from concur.histories.formats.transactions import (
-    awdit_events,
-    cobra_events,
-    dbcop_events,
-    has_cobra_log,
-    looks_like_awdit,
-    looks_like_cobra,
-    looks_like_dbcop,
-    looks_like_plume,
-    names_in,
-    plume_events,
-)
+from concur.histories.formats.transactions import cobra_events, has_cobra_log, names_in
 from concur.histories.formats.writing import HistoryWriter
 from concur.histories.history import Event, History
 from concur.histories.transactions.levels import TRANSACTION_MODELS
 
 FORMATS: dict[str, Format] = {
     one.name: one
-    for one in (
-        Format("edn", "Jepsen's and Knossos' EDN", looks_like_edn, edn_events),
-        Format("json", "Jepsen's JSON array", looks_like_json_array, json_array_events),
-        Format("jsonl", "Concur's JSON lines", looks_like_jsonl, jsonl_events),
-        Format("porcupine", "Porcupine's etcd log", looks_like_porcupine_log, porcupine_events),
-        Format("txt", "Jepsen's history.txt", looks_like_history_txt, porcupine_events),
-        Format("plume", "Plume's and PolySI's text", looks_like_plume, plume_events, timed=False),
-        Format("awdit", "AWDIT's text", looks_like_awdit, awdit_events, timed=False),
-        Format("dbcop", "dbcop's bincode", looks_like_dbcop, dbcop_events, timed=False),
-        Format("cobra", "a folder of Cobra's logs", looks_like_cobra, cobra_events, timed=False),
-    )
+    for module in (edn, json_array, jsonl, porcupine, transactions)
+    for one in module.FORMATS
 }
 """The formats by name, in the order in which detection tries them."""
 
@@ -123,18 +96,10 @@ def open_history(
     if keyed is None and model in ("kafka", "echo"):  # a pair is two keys, two steps or a payload
         keyed = False
     with opened(path, keyed) as source:
-        events = events_of(source, format)
+        events = format_of(source, format).events(source)
         if model in ("", *TRANSACTION_MODELS):
             events = as_transactions(source, events, model)
         yield source, located(source, admitted(source, events))
-
-
-def events_of(source: Source, format: str = "") -> Iterator[Event]:
-    """Return the raw events of `source`, without validating the behaviour of processes.
-
-    `format` is a name in `FORMATS`, detected by default. Raises BadInput for malformed input.
-    """
-    return format_of(source, format).events(source)
 
 
 def format_named(name: str) -> Format:

@@ -232,7 +232,7 @@ class Format(msgspec.Struct, frozen=True):
 
     name: str
     summary: str
-    detects: Callable[[bytes], bool]
+    detects: Callable[[bytes], object]
     events: Events
     timed: bool = True
 

@@ -36,6 +36,7 @@ from concur.histories.formats.base import (
     INTEGER_DIGITS_MAX,
     LINE_BYTES_MAX,
     LONE_SURROGATE,
+    Format,
     Source,
     opened,
 )
@@ -99,6 +100,9 @@ def read_edn(path: FilePath, model: str = "") -> History:
 def edn_events(source: Source) -> Iterator[Event]:
     """Return the events of a file, which are read on demand."""
     return jepsen_events(source, _Parser(source).maps())
+
+
+FORMATS = (Format("edn", "Jepsen's and Knossos' EDN", looks_like_edn, edn_events),)
 
 
 def parse_edn(source: Source, text: str) -> Any:

@@ -17,7 +17,7 @@ from typing import Any
 
 from concur._internal.inputs import DEPTH_MAX, check_json_depth
 from concur.errors import BadInput
-from concur.histories.formats.base import LINE_BYTES_MAX, Source
+from concur.histories.formats.base import LINE_BYTES_MAX, Format, Source
 from concur.histories.formats.jepsen import from_json_members, jepsen_events
 from concur.histories.history import Event
 
@@ -27,13 +27,12 @@ TORN_CHARS = 16
 """The end of the buffer may cut off a token or escape. Only strings are longer than this."""
 
 
-def looks_like_json_array(head: bytes) -> bool:
-    return HEAD.match(head) is not None
-
-
 def json_array_events(source: Source) -> Iterator[Event]:
     """Return the events of a file, which are read on demand."""
     return jepsen_events(source, _objects(source))
+
+
+FORMATS = (Format("json", "Jepsen's JSON array", HEAD.match, json_array_events),)
 
 
 def _objects(source: Source) -> Iterator[dict[str, Any]]:
@@ -41,20 +40,15 @@ def _objects(source: Source) -> Iterator[dict[str, Any]]:
     if text.next() != "[":
         raise source.bad("expected an array of events, [")
     text.skip(1)
-    if text.next() == "]":
-        text.skip(1)
-    else:
-        while True:
-            yield text.object()
-            after = text.next()
-            if after not in (",", "]"):
-                raise source.bad(
-                    "expected , or ] after an event, found "
-                    + (repr(after) if after else "the end: the file is cut off")
-                )
-            text.skip(1)
-            if after == "]":
-                break
+    after = text.next()
+    while after != "]":
+        yield text.object()
+        after = text.next()
+        if after not in (",", "]"):
+            found = repr(after) if after else "the end: the file is cut off"
+            raise source.bad(f"expected , or ] after an event, found {found}")
+        text.skip(after == ",")
+    text.skip(1)
     if text.next():
         raise source.bad("expected nothing after the array of events")
 

@@ -28,14 +28,9 @@ import msgspec
 from concur._internal.inputs import DEPTH_MAX, check_json_depth
 from concur._internal.paths import FilePath
 from concur.errors import BadInput
-from concur.histories.formats.base import TIME_MAX, TIME_MIN, Source, opened
+from concur.histories.formats.base import TIME_MAX, TIME_MIN, Format, Source, opened
 from concur.histories.formats.keys import split_keys
-from concur.histories.formats.members import (
-    STANDARD,
-    TIMES_IGNORED,
-    Members,
-    needs_value,
-)
+from concur.histories.formats.members import STANDARD, TIMES_IGNORED, Members, needs_value
 from concur.histories.formats.reading import admitted, whole
 from concur.histories.formats.values import SCALARS, from_json
 from concur.histories.formats.writing import HistoryWriter
@@ -220,6 +215,9 @@ def _events(source: Source) -> Iterator[Event]:
 def looks_like_jsonl(head: bytes) -> bool:
     """Detect a JSON object, or an empty file, which is a history without events."""
     return not head or head.lstrip().startswith((b'{"', b"{ ", b"{}"))
+
+
+FORMATS = (Format("jsonl", "Concur's JSON lines", looks_like_jsonl, jsonl_events),)
 
 
 def _value(source: Source, value: Any) -> Any:

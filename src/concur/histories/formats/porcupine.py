@@ -16,7 +16,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from concur.histories.formats.base import Source
+from concur.histories.formats.base import Format, Source
 from concur.histories.formats.edn import parse_edn
 from concur.histories.formats.jepsen import jepsen_events
 from concur.histories.formats.members import NEMESIS
@@ -30,17 +30,15 @@ HEAD = re.compile(rb"\s*(?:[A-Z]+\s+\S+ - [^\n]*\n)*?INFO\s+jepsen\.util - ")
 TEXT_HEAD = re.compile(rb"\s*\S+[\t ]+" + TYPE.encode())
 
 
-def looks_like_porcupine_log(head: bytes) -> bool:
-    return HEAD.match(head) is not None
-
-
-def looks_like_history_txt(head: bytes) -> bool:
-    return TEXT_HEAD.match(head) is not None
-
-
 def porcupine_events(source: Source) -> Iterator[Event]:
     """Return the events of a log or a `history.txt`, which are read on demand."""
     return jepsen_events(source, _maps(source))
+
+
+FORMATS = (
+    Format("porcupine", "Porcupine's etcd log", HEAD.match, porcupine_events),
+    Format("txt", "Jepsen's history.txt", TEXT_HEAD.match, porcupine_events),
+)
 
 
 def _maps(source: Source) -> Iterator[dict[str, Any]]:

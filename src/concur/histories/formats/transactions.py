@@ -8,13 +8,13 @@ The events get times at which all transactions overlap, so that only sessions or
 import os
 import re
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
 
 from concur.errors import BadInput
-from concur.histories.formats.base import Source, opened, plain
+from concur.histories.formats.base import Format, Source, opened, plain
 from concur.histories.history import CompletionType, Event
 from concur.histories.transactions.levels import UNTIMED_FIRST_NS, UNTIMED_NS
 
@@ -81,11 +81,6 @@ class _File:
             yield Event(
                 type=transaction.outcome, value=steps, time=UNTIMED_NS, index=index + 1, **same
             )
-
-
-def looks_like_plume(head: bytes) -> bool:
-    """Detect lines of the form r(key,value,session,transaction) or w(...)."""
-    return PLUME.match(head) is not None
 
 
 def plume_events(source: Source) -> Iterator[Event]:
@@ -246,15 +241,14 @@ def cobra_events(source: Source) -> Iterator[Event]:
 
 
 def _read_cobra_log(file: _File, session: int, binary: _Binary) -> None:
-    def records() -> Iterable[bytes]:
-        return iter(lambda: binary.take(1), b"")
+    records = iter(lambda: binary.take(1), b"")
 
-    for tag in records():
+    for tag in records:
         if tag != b"S":
             raise binary.bad(f"expected the record S, which starts a transaction, found {tag!r}")
         started = binary.unpack(">Q", "a transaction's id")
         transaction = file.begin(session, "info")  # if the log ends before the commit
-        for tag in records():
+        for tag in records:
             if tag == b"C":
                 if binary.unpack(">Q", "a transaction's id") != started:
                     raise binary.bad(f"expected the commit of transaction {started[0]:#x}")
@@ -269,3 +263,11 @@ def _read_cobra_log(file: _File, session: int, binary: _Binary) -> None:
                 continue
             value = None if write in COBRA_INITIAL else write
             file.add(transaction, tag.decode().lower(), key, value)
+
+
+FORMATS = (
+    Format("plume", "Plume's and PolySI's text", PLUME.match, plume_events, timed=False),
+    Format("awdit", "AWDIT's text", looks_like_awdit, awdit_events, timed=False),
+    Format("dbcop", "dbcop's bincode", looks_like_dbcop, dbcop_events, timed=False),
+    Format("cobra", "a folder of Cobra's logs", looks_like_cobra, cobra_events, timed=False),
+)

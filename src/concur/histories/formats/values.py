@@ -12,6 +12,8 @@ import json
 import math
 from typing import Any
 
+import msgspec
+
 from concur.errors import BadInput
 from concur.histories.formats.base import LONE_SURROGATE
 from concur.histories.history import NESTING_MAX, deeper
@@ -21,19 +23,16 @@ SCALARS = frozenset({str, int, bytes, bool, type(None)})
 MAP, SYMBOL = "#map", "#symbol"
 
 
-class Form:
+class Form(msgspec.Struct, eq=False):
     """An EDN map, symbol, float or tagged value, kept as parsed until it is used as a value.
 
     Most are never used: they are stack traces and values of the nemesis. `label` describes the
     form in messages.
     """
 
-    __slots__ = ("content", "label", "tag")
-
-    def __init__(self, label: str, tag: str = "", content: Any = None) -> None:
-        self.label = label
-        self.tag = tag
-        self.content = content
+    label: str
+    tag: str = ""
+    content: Any = None
 
     def __repr__(self) -> str:
         return self.label

@@ -1,12 +1,11 @@
 """Check the bounds and the convergence of a counter, and that generated ids are distinct."""
 
 from collections import Counter
-from typing import Any
 
 from concur._internal.plural import counted
 from concur.histories.explain import phrase
 from concur.histories.history import History, Operation
-from concur.histories.identity import identity
+from concur.histories.identity import grouped, identity
 from concur.histories.jepsen.finals import ended_before
 from concur.histories.jepsen.tally import SHOWN_MAX, Example, Report, Tally, in_order
 from concur.histories.linearizability.timeline import loose
@@ -47,18 +46,13 @@ def counter(history: History, initial: int = 0) -> Tally:
     worst = 0
     for part in report.by_key():
         operations = [op for op in part if op.type == "ok" or (op.type == "info" and op.f == "add")]
-        timeline = loose(operations)
-        events: list[tuple[int, int, bool]] = []
-        for i, op in enumerate(operations):
+        for op in operations:
             _number(op)
-            events.append((timeline.calls[i], i, False))
-            if op.return_ns is not None:
-                events.append((timeline.returns[i], i, True))
         certain = initial  # the total after the adds that have returned
         open_adds = {False: 0, True: 0}  # sums of the open adds, keyed by whether they are positive
         at_call: dict[int, tuple[int, int]] = {}
         wrong = []
-        for _, i, returns in sorted(events):
+        for _, i, returns in loose(operations).events(range(len(operations))):
             op = operations[i]
             if op.f == "read" and not returns:
                 at_call[i] = certain, certain
@@ -194,17 +188,11 @@ def unique_ids(history: History) -> Tally:
         For any other operation.
     """
     report = Report(history, "unique-ids", ("generate",))
-    given: dict[Any, list[Operation]] = {}
-    for op in report.operations:
-        if op.type == "ok":
-            given.setdefault((identity(op.key), identity(op.result)), []).append(op)
+    succeeded = [op for op in report.operations if op.type == "ok"]
+    given = grouped(succeeded, lambda op: identity((op.key, op.result)))
     twice = [ops for ops in given.values() if len(ops) > 1]
     for ops in twice[:SHOWN_MAX]:
         what = f"id {phrase(ops[0].result)} was generated more than once"
         report.add(what, ops, example=(f"The {what}", ops[:2]))
-    figures = {
-        "attempts": len(report.operations),
-        "acknowledged": sum(map(len, given.values())),
-        "duplicated": len(twice),
-    }
+    figures = {"attempts": len(history), "acknowledged": len(succeeded), "duplicated": len(twice)}
     return report.tally("all ids are distinct", "", figures)

@@ -6,20 +6,12 @@ from typing import Any
 from concur.histories.explain import phrase
 from concur.histories.history import History, Operation
 from concur.histories.identity import identity
-from concur.histories.jepsen.tally import (
-    Example,
-    Moment,
-    Report,
-    Tally,
-    elements_of,
-    in_order,
-    moments,
-)
+from concur.histories.jepsen import tally
 from concur.histories.places import citing
 
 
 @citing
-def queue_(history: History) -> Tally:
+def queue_(history: History) -> tally.Tally:
     """Check that every dequeue can be matched with its own enqueue, called before it returned.
 
     FIFO order is not checked. An enqueue counts from its call onwards, unless it failed.
@@ -40,12 +32,12 @@ def queue_(history: History) -> Tally:
     BadInput
         For any other operation.
     """
-    report = Report(history, "queue", ("enqueue", "dequeue"))
+    report = tally.Report(history, "queue", ("enqueue", "dequeue"))
     figures = Counter[str]()
     wrong = []
     for operations in report.by_key():
-        events: list[tuple[Moment, Operation]] = []
-        for op, called, returned in moments(operations):
+        events: list[tuple[tally.Moment, Operation]] = []
+        for op, called, returned in tally.moments(operations):
             if op.f == "enqueue":
                 events.append((called, op))
             elif op.type == "ok" and op.result is not None:
@@ -65,12 +57,12 @@ def queue_(history: History) -> Tally:
         op = wrong[0]
         example = _surplus(identity(op.result), [o for o in report.operations if o.key == op.key])
         report.add("dequeued values were not in the queue", wrong, example=example)
-    counts = in_order(figures, "enqueues dequeues unexpected left")
+    counts = tally.in_order(figures, "enqueues dequeues unexpected left")
     return report.tally("every dequeued value had been enqueued", "", counts)
 
 
 @citing
-def total_queue(history: History, exactly_once: bool = False) -> Tally:
+def total_queue(history: History, exactly_once: bool = False) -> tally.Tally:
     """Check that every enqueued value is dequeued, and that no other value is.
 
     Parameters
@@ -93,16 +85,16 @@ def total_queue(history: History, exactly_once: bool = False) -> Tally:
     BadInput
         For any other operation, or a drain whose result is not a list.
     """
-    report = Report(history, "total-queue", ("enqueue", "dequeue", "drain"))
+    report = tally.Report(history, "total-queue", ("enqueue", "dequeue", "drain"))
     figures = Counter[str]()
     for operations in report.by_key():
         tried, acknowledged, dequeued = Counter[Any](), Counter[Any](), Counter[Any]()
         where: dict[Any, Operation] = {}
-        puts: dict[Any, list[tuple[Moment, Operation]]] = {}
-        seen_empty: Moment = (-1, 0)
+        puts: dict[Any, list[tuple[tally.Moment, Operation]]] = {}
+        seen_empty: tally.Moment = (-1, 0)
         emptied: list[Operation] = []
         pending_takes = 0
-        for op, called, returned in moments(operations):
+        for op, called, returned in tally.moments(operations):
             if op.f == "enqueue":
                 tried[identity(op.value)] += 1
                 if op.type == "ok":
@@ -114,7 +106,7 @@ def total_queue(history: History, exactly_once: bool = False) -> Tally:
             empty = op.type == "fail"
             taken: tuple[Any, ...] = ()
             if op.type == "ok":
-                taken = elements_of(op) if op.f == "drain" else (op.result,)
+                taken = tally.elements_of(op) if op.f == "drain" else (op.result,)
                 empty = op.f == "drain" or op.result is None
             if empty and called > seen_empty:
                 seen_empty, emptied = called, [op]
@@ -135,7 +127,7 @@ def total_queue(history: History, exactly_once: bool = False) -> Tally:
             f", of which pending dequeues may have taken {pending_takes}" if pending_takes else ""
         )
         argument = "The queue was found empty before all that was enqueued had been dequeued"
-        example: Example = argument, lost[: pending_takes + 1] + emptied
+        example: tally.Example = argument, lost[: pending_takes + 1] + emptied
         report.add("enqueued values were never dequeued", lost, note, example)
         unexpected = [name for name in dequeued if name not in tried]
         report.add("dequeued values were never enqueued", [where[n] for n in unexpected])
@@ -157,18 +149,20 @@ def total_queue(history: History, exactly_once: bool = False) -> Tally:
     return report.tally(
         "every enqueued value was dequeued",
         f"{left} values were not dequeued, but may still be in the queue" if left else "",
-        in_order(figures, "attempts acknowledged ok lost left unexpected duplicated recovered"),
+        tally.in_order(
+            figures, "attempts acknowledged ok lost left unexpected duplicated recovered"
+        ),
     )
 
 
-def _surplus(name: Any, operations: list[Operation]) -> Example:
+def _surplus(name: Any, operations: list[Operation]) -> tally.Example:
     """Return the enqueues of the value with this identity, and at most one more of its dequeues."""
     puts = [op for op in operations if op.f == "enqueue" and identity(op.value) == name]
     takes = [
         op
         for op in operations
         if op.f != "enqueue" and op.type == "ok"
-        if name in map(identity, elements_of(op) if op.f == "drain" else [op.result])
+        if name in map(identity, tally.elements_of(op) if op.f == "drain" else [op.result])
     ]
     takes.sort(key=lambda op: op.return_ns or 0)
     argument = f"The value {phrase(name)} was dequeued more often than it had been enqueued"

@@ -6,7 +6,7 @@ from typing import Any
 
 from concur.histories.explain import phrase
 from concur.histories.history import History, Operation
-from concur.histories.identity import identity
+from concur.histories.identity import distinct, identity
 from concur.histories.jepsen import tally
 from concur.histories.jepsen.finals import ended_before
 from concur.histories.places import citing
@@ -65,7 +65,7 @@ def set_(history: History) -> tally.Tally:
         example = _missing(lost, operations, finals)
         report.add(f"added elements are missing from {which}", lost, example=example)
         for read in finals:
-            extra = [v for v in _distinct(tally.elements_of(read)) if identity(v) not in possible]
+            extra = [v for v in distinct(tally.elements_of(read)) if identity(v) not in possible]
             figures["unexpected"] += len(extra)
             possible.update(map(identity, extra))  # report each once
             if extra:
@@ -297,7 +297,3 @@ def _missing(
 def _once(operations: Iterable[Operation]) -> list[Operation]:
     """Return one operation for each distinct value."""
     return list({identity(op.value): op for op in operations}.values())
-
-
-def _distinct(values: Iterable[Any]) -> list[Any]:
-    return list({identity(value): value for value in values}.values())

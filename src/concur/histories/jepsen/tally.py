@@ -9,10 +9,10 @@ from typing import Any
 import msgspec
 
 from concur.histories.completions import EMPTY, altered_in, claim_of, outcome
-from concur.histories.explain import describe, phrase
+from concur.histories.explain import describe, indented, phrase
 from concur.histories.formats.values import MAP, from_json
 from concur.histories.history import History, Operation
-from concur.histories.identity import identity
+from concur.histories.identity import grouped, identity
 from concur.histories.jepsen.finals import final_reads
 from concur.histories.linearizability.timeline import loose
 from concur.histories.opaque import Opaque
@@ -87,9 +87,7 @@ class Report:
         if not self.anomaly:
             self.example = example or (what[0].upper() + what[1:], operations[:1])
         self.anomaly.append(f"{what} ({len(operations)}{note}):")
-        self.anomaly += ["  " + describe(op) for op in operations[:SHOWN_MAX]]
-        if len(operations) > SHOWN_MAX:
-            self.anomaly.append(f"  and {len(operations) - SHOWN_MAX} more")
+        self.anomaly += indented(operations, SHOWN_MAX)
 
     def tally(self, reason: str, unknown: str, figures: dict[str, int]) -> Tally:
         """Return the verdict: invalid after an anomaly, else unknown if `unknown` gives a
@@ -121,10 +119,7 @@ class Report:
         return op.f, op.type if is_used else outcome(op.f, op.type, op.error)
 
     def by_key(self) -> list[list[Operation]]:
-        parts: dict[Any, list[Operation]] = {}
-        for op in self.operations:
-            parts.setdefault(identity(op.key), []).append(op)
-        return list(parts.values())
+        return list(grouped(self.operations, lambda op: identity(op.key)).values())
 
 
 def elements_of(read: Operation) -> tuple[Any, ...]:

@@ -106,9 +106,7 @@ def _admitted_names(specification: Specification, history: History | None = None
 def unrecorded(specification: Specification) -> Callable[[Operation], bool]:
     """Return a predicate for `ok` operations whose recorded result carries no information."""
     hook: Callable[[str, Any, Any], bool] | None = getattr(specification, "unrecorded", None)
-    if hook is None:
-        return _never
-    return lambda op: op.type == "ok" and hook(op.f, op.value, op.result)
+    return lambda op: hook is not None and op.type == "ok" and hook(op.f, op.value, op.result)
 
 
 def is_bare_ack(op: Operation) -> bool:
@@ -142,7 +140,3 @@ def separate(
         specification.key(command) is None and specification.event(command)[1] is None
         for command in commands
     )
-
-
-def _never(op: Operation) -> bool:
-    return False

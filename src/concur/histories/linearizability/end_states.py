@@ -35,14 +35,16 @@ so a violation that it finds is real. A walk that rounds down keeps only some of
 so an order that it finds is real.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from heapq import heappop, heappush
+from itertools import filterfalse
 from typing import Any, Literal
 
 from concur.errors import Picklable
-from concur.histories.explain import describe, phrase
+from concur.histories.explain import describe, indented, phrase
 from concur.histories.history import Operation
-from concur.histories.identity import identity
+from concur.histories.identity import distinct, identity
 from concur.histories.linearizability.admission import agrees, is_bare_ack, unrecorded
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import NEVER, Timeline
@@ -52,11 +54,8 @@ from concur.machines.kv import Delete, KeyValue, Put
 from concur.machines.register import Register, Write
 
 OVERWRITE: dict[type, tuple[type, ...]] = {
-    Register: (Write,),
-    RegisterModel: (Write,),
-    CasRegisterModel: (Write,),
-    KeyValue: (Put, Delete),
-    KvModel: (Put, Delete),
+    **dict.fromkeys((Register, RegisterModel, CasRegisterModel), (Write,)),
+    **dict.fromkeys((KeyValue, KvModel), (Put, Delete)),
 }
 """By machine type: the commands whose result and next state (of one key) do not depend on the
 previous state.
@@ -69,6 +68,10 @@ SHOWN_MAX = 8
 
 Config = tuple[Any, frozenset[int], frozenset[int]]  # state's identity, done, used
 Found = dict[tuple[Any, frozenset[int]], list[frozenset[int]]]  # (state, done) -> minimal used
+Ends = tuple[tuple[Any, frozenset[int]], ...]
+"""An object's possible states, each with the event indices of the pending operations that were used
+to reach it and cannot be used again.
+"""
 
 
 class TooManyConfigs(Exception):
@@ -99,26 +102,21 @@ class States:
         return self._states[name]
 
 
+@dataclass(eq=False)
 class Walk:
-    """One pass over the returns of a piece. An *entry* is an operation's position in `piece`."""
+    """One pass over the returns of a piece. An *entry* is a position in `operations`."""
 
-    def __init__(
-        self,
-        states: States,
-        piece: Sequence[tuple[Operation, Any]],
-        timeline: Timeline,
-        spend: Callable[[], None],
-        configs_max: int | None,
-        rounds: Literal["up", "down"],
-    ) -> None:
-        self.states = states
-        self.machine = states.machine
-        self.spend = spend
-        self.configs_max = configs_max
-        self.rounds = rounds
+    states: States
+    operations: Sequence[Operation]
+    commands: Sequence[Any]
+    spend: Callable[[], None]
+    configs_max: float
+    timeline: Timeline
+    rounds: Literal["up", "down"]
+
+    def __post_init__(self) -> None:
+        self.machine = self.states.machine
         self.exact = True  # the walk has not rounded
-        self.operations = [op for op, _ in piece]
-        self.commands = [command for _, command in piece]
         self.entry = {op.index: entry for entry, op in enumerate(self.operations)}
         self.unrecorded = unrecorded(self.machine)
         numbers: dict[Any, int] = {}
@@ -132,48 +130,35 @@ class Walk:
             self.kind.append(numbers.setdefault(kind, len(numbers)))
         self.memo: dict[tuple[Any, int], Any] = {}
         overwrite = OVERWRITE.get(type(self.machine), ())
-        if (
-            overwrite
-            and len({identity(self.machine.key(command)) for command in self.commands}) > 1
-        ):
+        if overwrite and len(distinct(map(self.machine.key, self.commands))) > 1:
             overwrite = ()  # the state covers several keys
         self.overwrites = [type(command) in overwrite for command in self.commands]
-        self.timeline = timeline
 
-    def ends(self, starts: Iterable[Config]) -> list[Config]:
-        """Return the configurations that the piece can reach from `starts`, or raise `Violation`.
+    def ends(self, starts: Ends) -> Ends:
+        """Return the states that the piece can reach from `starts`, or raise `Violation`.
 
         In the argument and the result, `used` holds event indices, which are stable across pieces.
         Within the walk it holds entries.
         """
-        calls, returns = self.timeline.calls, self.timeline.returns
         configs = [
-            (state, done, frozenset(self.entry[index] for index in used))
-            for state, done, used in starts
+            (self.states.name(state), frozenset[int](), frozenset(self.entry[i] for i in used))
+            for state, used in starts
         ]
-        order = sorted(range(len(calls)), key=calls.__getitem__)
-        returning = sorted((e for e in order if returns[e] < NEVER), key=returns.__getitem__)
         open_: list[int] = []
         self.pending = _Pending(self)
-        called = 0
-        for entry in returning:
-            while called < len(order) and calls[order[called]] < returns[entry]:
-                one = order[called]
-                if returns[one] < NEVER:
-                    open_.append(one)
-                else:
-                    self.pending.add(one, configs[0][0])
-                called += 1
-            before = configs
-            configs = self.step(configs, entry, open_)
-            if not configs:
-                raise Violation(self.explain(entry, open_, before))
-            open_.remove(entry)
+        for _, entry, is_return in self.timeline.events(range(len(self.operations))):
+            if is_return:
+                before = configs
+                configs = self.step(configs, entry, open_)
+                if not configs:
+                    raise Violation(self.explain(entry, open_, before))
+                open_.remove(entry)
+            elif self.timeline.returns[entry] < NEVER:
+                open_.append(entry)
+            else:
+                self.pending.add(entry, configs[0][0])
         index = [op.index for op in self.operations]
-        return [
-            (state, done, frozenset(index[entry] for entry in used))
-            for state, done, used in configs
-        ]
+        return tuple((self.states[s], frozenset(index[e] for e in used)) for s, _, used in configs)
 
     def step(self, configs: list[Config], target: int, open_: list[int]) -> list[Config]:
         """Return all minimal configurations after the return of `target`."""
@@ -196,7 +181,7 @@ class Walk:
             if new is None:
                 continue
             used = new
-            if self.configs_max is not None and len(seen) > self.configs_max:
+            if len(seen) > self.configs_max:
                 raise TooManyConfigs
             left = [e for e in open_ if e not in done and not self.waits(e, open_, done)]
             for entry in left:
@@ -217,7 +202,7 @@ class Walk:
                 heappush(work, (len(used) + 1, tie, config, unobserved))
                 tie += 1
         made = [(state, done, used) for (state, done), least in found.items() for used in least]
-        if self.configs_max is not None and len(made) > self.configs_max:
+        if len(made) > self.configs_max:
             raise TooManyConfigs
         return made
 
@@ -282,14 +267,11 @@ class Walk:
         return self.states.name(after)
 
     def explain(self, entry: int, open_: list[int], configs: list[Config]) -> list[str]:
-        others = [e for e in open_ if e != entry]
+        others = [self.operations[e] for e in open_ if e != entry]
         states = list(dict.fromkeys(state for state, _, _ in configs))
         lines = [describe(self.operations[entry]), "  cannot be linearized"]
         if others:
-            lines.append("  concurrent with it:")
-            lines += ["    " + describe(self.operations[e]) for e in others[:SHOWN_MAX]]
-            if len(others) > SHOWN_MAX:
-                lines.append(f"    and {len(others) - SHOWN_MAX} more")
+            lines += ["  concurrent with it:", *indented(others, SHOWN_MAX, "    ")]
         shown = sorted(phrase(self.states[state]) for state in states)[:SHOWN_MAX]
         more = f" and {len(states) - SHOWN_MAX} more" if len(states) > SHOWN_MAX else ""
         lines.append(f"  possible states before it: {' or '.join(shown)}{more}")
@@ -375,7 +357,4 @@ class _Pending:
 
 
 def _first(twins: list[int], used: frozenset[int]) -> int | None:
-    for entry in twins:
-        if entry not in used:
-            return entry
-    return None
+    return next(filterfalse(used.__contains__, twins), None)

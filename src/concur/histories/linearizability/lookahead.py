@@ -6,18 +6,18 @@ distinct state, so memoisation does not help: ten open appends have 10! orders. 
 reveals their order. A `Lookahead` takes the current state, the result of the next read to return,
 and the commands that may still precede that read, and returns whether the result is still possible.
 
-In a queue, the dequeues reveal the order of the enqueues. A `Prospect` is built from the whole
+In a queue, the dequeues reveal the order of the enqueues. A `QueueProspect` is built from the whole
 history and decides, from a state alone, whether its contents can still be dequeued as recorded.
 """
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from concur.histories.identity import identity
 from concur.machines.base import Scalar, same
-from concur.machines.kv import Append, Cas, Delete, Get, KeyValue, Put
-from concur.machines.queue import Dequeue, Enqueue, Items, Queue, QueueCommand
+from concur.machines.kv import Append, Cas, Delete, Get, Put
+from concur.machines.queue import Dequeue, Enqueue, Items, QueueCommand
 
 Lookahead = Callable[[Any, Any, Any, Iterable[Any]], bool]
 """(state, read command, its result, commands that may precede it) -> False if impossible."""
@@ -66,14 +66,11 @@ def _extends(wanted: Scalar, start: Scalar) -> bool:
     return same(start, wanted)
 
 
-LOOKAHEADS: dict[type, Lookahead] = {KeyValue: kv_lookahead}
-"""Lookaheads by machine type. Each applies to the operations on one key."""
-
-
 class Fact(NamedTuple):
     """One operation of the object, as a prospect sees it. `entry` is its number in the search."""
 
     entry: int
+
     command: Any
     type: str  # ok, info, or fail
     result: Any
@@ -81,22 +78,6 @@ class Fact(NamedTuple):
     """The number of returns before its call."""
     returned: int
     """The number of its own return; -1 if it never returned."""
-
-
-class Prospect(Protocol):
-    """A test of states that is derived from the whole history."""
-
-    due: Sequence[int]
-    """For each entry, the number of the first return that depends on it. The entry must be
-    linearized before that return.
-    """
-
-    def look(self, state: Any) -> tuple[int, int]:
-        """Return an entry that no continuation from `state` can explain (or -1), and a bound.
-
-        Every entry whose `due` is below the bound must already be linearized.
-        """
-        ...
 
 
 class QueueProspect:
@@ -110,6 +91,9 @@ class QueueProspect:
     The argument covers only values that were enqueued once and are recorded as dequeued at most
     once, so that their operations can be matched. It skips the other values, and those that a
     dequeue without an outcome may have removed.
+
+    `due` gives for each entry the number of the first return that depends on it. The entry must be
+    linearized before that return.
     """
 
     def __init__(self, facts: Sequence[Fact]) -> None:
@@ -126,15 +110,18 @@ class QueueProspect:
         self._clear = {value for value, times in put.items() if times == 1}
         self._clear.difference_update(value for value, by in taken.items() if len(by) > 1)
         self._taken = {value: by[0] for value, by in taken.items() if value in self._clear}
-        due = [self._never] * len(facts)
+        self.due = [self._never] * len(facts)
         for number, fact in enumerate(facts):
             if type(fact.command) is Enqueue:
                 dequeue = self._taken.get(identity(fact.command.value))
                 if dequeue is not None:
-                    due[number] = dequeue.returned
-        self.due: Sequence[int] = due
+                    self.due[number] = dequeue.returned
 
     def look(self, state: Any) -> tuple[int, int]:
+        """Return an entry that no continuation from `state` can explain (or -1), and a bound.
+
+        Every entry whose `due` is below the bound must already be linearized.
+        """
         latest_call = 0  # among the dequeues of the values in the queue
         for items in state.values():
             assert isinstance(items, Items)
@@ -154,16 +141,6 @@ class QueueProspect:
         return -1, latest_call
 
 
-PROSPECTS: dict[type, Callable[[Sequence[Fact]], Prospect]] = {Queue: QueueProspect}
-"""Prospects by machine type. Each applies to the operations on one key."""
-
-
 def is_empty_dequeue(command: QueueCommand, type_: str, result: Any) -> bool:
     """Return whether this is a dequeue that found the queue empty, and so changed nothing."""
     return type(command) is Dequeue and type_ == "ok" and result is None
-
-
-OBSERVERS: dict[type, Callable[[Any, str, Any], bool]] = {Queue: is_empty_dequeue}
-"""By machine type: (command, outcome type, result) -> True if a mutating command changed
-nothing.
-"""

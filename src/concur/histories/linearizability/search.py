@@ -43,19 +43,30 @@ process. Exchanging operations is then unsound, so the twin and anticipation rul
 
 from bisect import insort
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from itertools import chain
 from math import inf
 from time import perf_counter
 from typing import Any, NamedTuple
 
-from concur.histories.explain import describe, phrase
+from concur.histories.budget import OutOfBudget
+from concur.histories.explain import describe, indented, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
 from concur.histories.linearizability.admission import BLIND, identical, is_bare_ack, unrecorded
-from concur.histories.linearizability.lookahead import OBSERVERS, Fact, Lookahead, Prospect
+from concur.histories.linearizability.lookahead import (
+    Fact,
+    Lookahead,
+    QueueProspect,
+    is_empty_dequeue,
+    kv_lookahead,
+)
 from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import Timeline
-from concur.histories.polynomial.base import Decision
+from concur.histories.models.kv import KvModel
+from concur.histories.models.queue import QueueModel
+from concur.histories.polynomial.base import Decision, Subhistory
+from concur.machines.kv import KeyValue
+from concur.machines.queue import Queue
 
 CONFIGS_MAX = 2_000_000
 """The memory budget, in stored configurations of about 300 bytes each."""
@@ -82,10 +93,6 @@ Config = tuple[int, int, int, int]  # p, done, used, state
 Path = tuple[Any, int] | None  # a linked list of linearized operations, latest first
 
 
-class OutOfBudget(Exception):
-    """The search ran out of steps, time or memory. The message names the resource."""
-
-
 class Window(NamedTuple):
     """The operations that are open before a return, in return order. Index it by `is observer`."""
 
@@ -96,46 +103,35 @@ class Window(NamedTuple):
 class Search:
     """A search over one object, or over the whole history.
 
-    `entries` are positions in `operations` and `commands`, and must exclude dropped failures and
-    pending reads. `steps` counts the configurations expanded and the successors tried.
+    `commands` has the command of each operation. `looks_ahead` allows the rules of `lookahead`,
+    which hold for a single key only. `steps` counts the configurations expanded and the successors
+    tried. An *entry* is an operation's number in call order.
     """
 
     def __init__(
         self,
-        specification: Specification,
-        operations: Sequence[Operation],
-        entries: Sequence[int],
+        part: Subhistory,
         commands: Sequence[Any],
-        timeline: Timeline,
         distinguish_bools: bool,
-        lookahead: Lookahead | None = None,
-        prospects: Callable[[Sequence[Fact]], Prospect] | None = None,
+        looks_ahead: bool = False,
     ) -> None:
+        operations, positions, timeline, specification = part
         self.steps = 0
-        self._lookahead = lookahead
-        self._typed_commands = [
-            commands[e] for e in sorted(entries, key=timeline.calls.__getitem__)
-        ]
-        self._operations = operations
         self._machine = _Transitions(specification, distinguish_bools)
-        self._exact = any(e in timeline.before for e in entries)
-        calls, returns = timeline.calls, timeline.returns
-        entries = sorted(entries, key=calls.__getitem__)
-        position_of = {position: entry for entry, position in enumerate(entries)}
-        self._position = entries
-        ops = [operations[position] for position in entries]
-        self._command = [
-            self._machine.intern(op, commands[position])
-            for op, position in zip(ops, entries, strict=True)
-        ]
+        self._exact = any(position in timeline.before for position in positions)
+        self._position = positions = sorted(positions, key=timeline.calls.__getitem__)
+        entry_of = {position: entry for entry, position in enumerate(positions)}
+        self._operations = ops = [operations[position] for position in positions]
+        self._typed_commands = commands = [commands[position] for position in positions]
+        self._command = list(map(self._machine.intern, ops, commands))
         self._accepts = [self._machine.accepts(op) for op in ops]
-        own: Callable[[Any, str, Any], bool] = getattr(specification, "observes", _never)
-        observes = OBSERVERS.get(type(specification), own)
+        own = getattr(specification, "observes", lambda *_: False)
+        observes = is_empty_dequeue if type(specification) is Queue else own
         self._observer = [
             op.type == "fail"
-            or self._machine.read_only(command)
-            or observes(commands[position], op.type, op.result)
-            for op, command, position in zip(ops, self._command, entries, strict=True)
+            or specification.read_only(command)
+            or observes(command, op.type, op.result)
+            for op, command in zip(ops, commands, strict=True)
         ]
         kinds: dict[Any, int] = {}  # twins have equal kinds
         self._kind = [
@@ -144,31 +140,24 @@ class Search:
         ]
         self._samples = list(dict(zip(self._kind, range(len(ops)), strict=True)).values())
         self._indistinguishable_pairs: dict[tuple[int, int], bool] = {}
-        before = {
-            position_of[later]: position_of[earlier]
-            for later, earlier in timeline.before.items()
-            if later in position_of and earlier in position_of
-        }
-        self._before = [before.get(entry, -1) for entry in range(len(entries))]
-        self._result = [op.result for op in ops]
-        self._layout([calls[e] for e in entries], [returns[e] for e in entries], ops)
-        self._prospect: Prospect | None = None
-        if prospects is not None:
-            facts = zip(
-                range(len(ops)),
-                self._typed_commands,
-                [op.type for op in ops],
-                self._result,
-                self._opened,
-                self._return,
-                strict=True,
-            )
-            self._prospect = prospects([Fact(*fact) for fact in facts])
-        self._prospect_cache: dict[
-            int, tuple[int, int]
-        ] = {}  # the prospect's result for each state
+        self._before = [entry_of.get(timeline.before.get(p, -1), -1) for p in positions]
+        self._layout([(entry_of[p], returns) for _, p, returns in timeline.events(positions)], ops)
 
-    def _layout(self, calls: list[int], returns: list[int], ops: list[Operation]) -> None:
+        start = getattr(specification, "start", None)
+        self._lookahead: Lookahead | None = None
+        if looks_ahead and (type(specification) is KeyValue or isinstance(specification, KvModel)):
+            self._lookahead = partial(kv_lookahead, absent=start)
+        self._prospect: QueueProspect | None = None
+        is_queue = type(specification) is Queue or isinstance(specification, QueueModel)
+        if looks_ahead and is_queue and not start:  # the prospect assumes that it starts empty
+            facts = [
+                Fact(e, commands[e], op.type, op.result, self._opened[e], self._return[e])
+                for e, op in enumerate(ops)
+            ]
+            self._prospect = QueueProspect(facts)
+        self._prospect_cache: dict[int, tuple[int, int]] = {}  # its result for each state
+
+    def _layout(self, events: list[tuple[int, bool]], ops: list[Operation]) -> None:
         """Assign a bit to every operation, and number the returns."""
         self._bit = [0] * len(ops)
         self._return = [-1] * len(ops)  # number of the return; -1 if pending
@@ -179,17 +168,10 @@ class Search:
         self._opened = [0] * len(ops)  # how many returns came before the call
         self._reads: list[int] = []  # observers with a value, in order of return
         self._next_read: list[int] = []  # index in _reads of the first that returns at p or later
-        events = [(rank, entry, False) for entry, rank in enumerate(calls)]
-        events += [
-            (rank, entry, True)
-            for entry, rank in enumerate(returns)
-            if ops[entry].return_ns is not None
-        ]
-        events.sort()
         free: list[int] = []
         slots = called = 0
         slot = [0] * len(ops)
-        for _, entry, is_return in events:
+        for entry, is_return in events:
             if is_return:
                 self._return[entry] = len(self._returning)
                 self._next_read.append(len(self._reads))
@@ -331,11 +313,8 @@ class Search:
             idle = last >= 0 and self._return[last] < 0  # the last step was a pending operation
             if x_mutates and not (exact and self._waits(x, p, done)):
                 target = after(state, x_command, x_accepts)
-                if target >= 0 and not (
-                    last >= 0
-                    and not exact
-                    and self._could_wait(earlier, last, x_command, x_accepts, target, idle)
-                ):
+                can_defer = last >= 0 and not exact
+                if target >= 0 and not (can_defer and self._could_wait(earlier, last, x, target)):
                     yield self._settle(p, done | x_bit, used, target)[0], (path, x)
             seen = {kinds[x]}
             for y in (self._windows[p] or self._window(p)).mutators:
@@ -391,20 +370,12 @@ class Search:
             self._indistinguishable_pairs[state, target] = known
         return known
 
-    def _could_wait(
-        self,
-        earlier: int,
-        last: int,
-        x_command: int,
-        x_accepts: "frozenset[int] | None",
-        target: int,
-        idle: bool,
-    ) -> bool:
+    def _could_wait(self, earlier: int, last: int, x: int, target: int) -> bool:
         """Return whether `last`, placed just before the returning operation, can be deferred."""
-        without = self._machine.after(earlier, x_command, x_accepts)
+        without = self._machine.after(earlier, self._command[x], self._accepts[x])
         if without < 0:
             return False
-        if idle and without == target:
+        if self._return[last] < 0 and without == target:
             return True
         return self._machine.after(without, self._command[last], self._accepts[last]) == target
 
@@ -482,12 +453,8 @@ class Search:
         ]
         commands = self._typed_commands
         self._spend(1)
-        if self._lookahead(
-            self._machine.states[state],
-            commands[read],
-            self._result[read],
-            (commands[e] for e in candidates),
-        ):
+        result, available = self._operations[read].result, (commands[e] for e in candidates)
+        if self._lookahead(self._machine.states[state], commands[read], result, available):
             return True
         self._blame(p, read)
         return False
@@ -548,17 +515,14 @@ class Search:
         pending = self._pending[: self._pending_called[p]]
         for title, entries in (("concurrent with it", open_), ("outcome unknown", pending)):
             if entries:
-                lines.append(f"{title}:")
-                lines += ["  " + self._describe(e) for e in entries[:SHOWN_MAX]]
-                if len(entries) > SHOWN_MAX:
-                    lines.append(f"  and {len(entries) - SHOWN_MAX} more")
+                lines += [f"{title}:", *indented([self._operations[e] for e in entries], SHOWN_MAX)]
         states = list(dict.fromkeys(state for _, _, _, state in blocked))
         lines.append("possible states before the concurrent operations:")
         lines += [f"  {phrase(self._machine.states[state])}" for state in states]
         return lines
 
     def _describe(self, entry: int) -> str:
-        return describe(self._operations[self._position[entry]])
+        return describe(self._operations[entry])
 
 
 class _Transitions:
@@ -588,9 +552,6 @@ class _Transitions:
             self._commands.append(command)
             self._command_fs.append(op.f)
         return number
-
-    def read_only(self, command: int) -> bool:
-        return self._specification.read_only(self._commands[command])
 
     def accepts(self, op: Operation) -> frozenset[int] | None:
         """Return the outcomes that match the record of `op`; None if all do."""
@@ -633,7 +594,3 @@ class _Transitions:
     def _outcome(self, type_: str, value: Any, error: str | None) -> int:
         key = ("fail", error) if type_ == "fail" else (type_, identity(value))
         return self._outcome_ids.setdefault(key, len(self._outcome_ids))
-
-
-def _never(command: Any, type_: str, result: Any) -> bool:
-    return False

@@ -19,9 +19,11 @@ invalid. If they disagree, the exact order is `loose` plus `before`, checked on 
 once.
 """
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
 from itertools import islice
 from operator import gt
+from typing import NamedTuple
 
 from concur.histories.history import Operation
 
@@ -29,20 +31,24 @@ NEVER = 1 << 62
 """The return rank of an operation that never returns."""
 
 
-class Timeline:
+class Timeline(NamedTuple):
     """The ranks of each operation's call and return, indexed by its position.
 
     `before` maps an operation to the previous one of its process, if that returned in the instant
     of the call and the ranks do not show their order.
     """
 
-    def __init__(
-        self, calls: list[int], returns: list[int], before: dict[int, int], entangled: bool
-    ) -> None:
-        self.calls = calls
-        self.returns = returns
-        self.before = before
-        self.entangled = entangled
+    calls: list[int]
+    returns: list[int]
+    before: dict[int, int]
+    entangled: bool
+
+    def events(self, positions: Collection[int]) -> list[tuple[int, int, bool]]:
+        """Return (rank, position, whether it is a return) for these operations, in rank order."""
+        calls, returns = self.calls, self.returns
+        events = [(calls[p], p, False) for p in positions]
+        events += [(returns[p], p, True) for p in positions if returns[p] < NEVER]
+        return sorted(events)
 
 
 def strict(operations: Sequence[Operation]) -> Timeline:
@@ -52,7 +58,7 @@ def strict(operations: Sequence[Operation]) -> Timeline:
         return timeline
     chained, _ = _chains(operations)
     entangled = len({time for _, time in chained}) < len(chained)
-    return _ranks(operations, chained, {}, entangled)
+    return Timeline(*_ranks(operations, chained), {}, entangled)
 
 
 def _as_recorded(operations: Sequence[Operation]) -> Timeline | None:
@@ -81,16 +87,14 @@ def _as_recorded(operations: Sequence[Operation]) -> Timeline | None:
 def loose(operations: Sequence[Operation]) -> Timeline:
     """Return the real-time order, with the precedences of entangled instants only in `before`."""
     chained, before = _chains(operations)
-    crowd: dict[int, int] = {}
-    for _, time in chained:
-        crowd[time] = crowd.get(time, 0) + 1
+    crowd = Counter(time for _, time in chained)
     alone = {(process, time) for process, time in chained if crowd[time] == 1}
     hidden = {
         op: earlier
         for op, earlier in before.items()
         if (operations[op].process, operations[op].call_ns) not in alone
     }
-    return _ranks(operations, alone, hidden, bool(hidden))
+    return Timeline(*_ranks(operations, alone), hidden, bool(hidden))
 
 
 def _chains(operations: Sequence[Operation]) -> tuple[set[tuple[int, int]], dict[int, int]]:
@@ -112,11 +116,8 @@ def _chains(operations: Sequence[Operation]) -> tuple[set[tuple[int, int]], dict
 
 
 def _ranks(
-    operations: Sequence[Operation],
-    chained: set[tuple[int, int]],
-    before: dict[int, int],
-    entangled: bool,
-) -> Timeline:
+    operations: Sequence[Operation], chained: set[tuple[int, int]]
+) -> tuple[list[int], list[int]]:
     # Sorted by time, then calls, chained events, returns, then file order. Calls are even.
     events: list[tuple[int, int, int, int]] = []
     for position, op in enumerate(operations):
@@ -127,12 +128,15 @@ def _ranks(
             index = op.return_index
             assert index is not None
             events.append((op.return_ns, 1 if middle else 2, index, 2 * position + 1))
-    events.sort()
-    calls = [0] * len(operations)
-    returns = [NEVER] * len(operations)
-    for rank, (_, _, _, event) in enumerate(events):
-        if event & 1:
-            returns[event >> 1] = rank
-        else:
-            calls[event >> 1] = rank
-    return Timeline(calls, returns, before, entangled)
+    return ranked(events, len(operations))
+
+
+def ranked(events: Iterable[tuple[int, ...]], count: int) -> tuple[list[int], list[int]]:
+    """Sort the events of `count` operations, and return the ranks of the calls and the returns.
+
+    The last item of an event is twice its operation's position, plus one for a return.
+    """
+    ranks = [0, NEVER] * count
+    for rank, event in enumerate(sorted(events)):
+        ranks[event[-1]] = rank
+    return ranks[::2], ranks[1::2]

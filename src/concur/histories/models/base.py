@@ -5,6 +5,7 @@ machines, it has a configurable initial value, and its `admit` normalises the di
 which tools record an operation.
 """
 
+from dataclasses import dataclass
 from typing import Any, ClassVar
 
 import msgspec
@@ -18,14 +19,17 @@ from concur.histories.opaque import Opaque
 from concur.machines.base import Machine, scalar_error
 
 
-class Unset:
-    """The type of UNSET."""
+@dataclass(eq=False)
+class Sentinel:
+    """A marker that equals no value of a history."""
+
+    name: str
 
     def __repr__(self) -> str:
-        return "UNSET"
+        return self.name
 
 
-UNSET: Any = Unset()
+UNSET: Any = Sentinel("UNSET")
 """Selects the model's default initial value. None cannot serve, because it is a valid value."""
 
 DROPPED, EVIDENCE = "dropped", "evidence"

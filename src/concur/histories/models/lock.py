@@ -55,7 +55,7 @@ class LockModel(Model, Lock):
     def starting(self, initial: Any) -> LockState:
         if initial is not None and type(initial) not in (int, str):
             raise self.wrong_initial(initial, "null, a process or an owner's name")
-        return _held(initial, 0)
+        return LockState(initial, 0)
 
     def admit(self, event: Event, asked: Event) -> Event:
         value = asked.value
@@ -93,7 +93,8 @@ class LockModel(Model, Lock):
         if isinstance(command, Take):
             if state.owner is not None:
                 return state, False
-            return _held(command.process, state.token), True
+            process: Any = command.process  # the machine's own owners are strings
+            return LockState(process, state.token), True
         if isinstance(command, Give):
             owner: Any = state.owner
             if type(owner) is not int or owner != command.process:
@@ -103,10 +104,6 @@ class LockModel(Model, Lock):
         if type(command) is Holder and state.token == 0:
             result = state.owner  # without a token
         return after, result
-
-
-def _held(by: Any, token: int) -> LockState:
-    return LockState(by, token)
 
 
 def _with(event: Event, value: Any) -> Event:

@@ -9,6 +9,7 @@ The sets stay small for models whose state depends only on recent operations.
 """
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, NamedTuple
 
 import msgspec
@@ -16,6 +17,7 @@ import msgspec
 from concur.histories.explain import phrase
 from concur.histories.history import Event, History
 from concur.histories.identity import identity
+from concur.histories.models.base import Sentinel
 from concur.machines.base import Refused
 
 STATES_MAX = 100_000
@@ -24,12 +26,7 @@ is needed because such a set is large, and the time budget is checked only betwe
 """
 
 
-class _Unknown:
-    def __repr__(self) -> str:
-        return "UNKNOWN"
-
-
-UNKNOWN: Any = _Unknown()
+UNKNOWN: Any = Sentinel("UNKNOWN")
 """The result passed to `step` for an operation that never returned. It stands for any result."""
 
 
@@ -176,20 +173,12 @@ class Nondeterministic:
             yield msgspec.structs.replace(event, value=completed)
 
 
+@dataclass(slots=True, unsafe_hash=True)
 class States:
     """A set of possible states. `names` holds their identities and defines equality."""
 
-    __slots__ = ("members", "names")
-
-    def __init__(self, names: frozenset[Any], members: Sequence[Any]) -> None:
-        self.names = names
-        self.members = members
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, States) and self.names == other.names
-
-    def __hash__(self) -> int:
-        return hash(self.names)
+    names: frozenset[Any]
+    members: Sequence[Any] = field(compare=False)
 
     def __repr__(self) -> str:
         return " or ".join(sorted(map(phrase, self.members)))
@@ -205,21 +194,16 @@ def _states(states: Iterable[Hashable]) -> States:
     return States(frozenset(found), tuple(found.values()))
 
 
+@dataclass(slots=True, unsafe_hash=True)
 class _Completed:
     """An invocation with its result: a command of the power-set machine."""
 
-    __slots__ = ("asked", "name", "result")
+    asked: Asked = field(compare=False)
+    result: Any = field(compare=False)
+    name: Any = field(init=False)
 
-    def __init__(self, asked: Asked, result: Any) -> None:
-        self.asked = asked
-        self.result = result
-        self.name = identity(tuple(asked)), identity(result)
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, _Completed) and self.name == other.name
-
-    def __hash__(self) -> int:
-        return hash(self.name)
+    def __post_init__(self) -> None:
+        self.name = identity(tuple(self.asked)), identity(self.result)
 
     def __repr__(self) -> str:
         return repr(self.asked.value)

@@ -44,11 +44,7 @@ _REGISTER: dict[str, Decider] = {
 }
 
 DECIDERS: dict[type, dict[str, Decider]] = {
-    Register: _REGISTER,
-    RegisterModel: _REGISTER,
-    CasRegisterModel: _REGISTER,
-    KeyValue: _REGISTER,
-    KvModel: _REGISTER,
+    **dict.fromkeys((Register, RegisterModel, CasRegisterModel, KeyValue, KvModel), _REGISTER),
     SetModel: {"values": decide_set},
     Lock: {"holds": decide_lock},
     LockModel: {"holds": decide_lock},

@@ -1,6 +1,6 @@
 """The interface of the polynomial deciders, and helpers for formatting their explanations."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from concur.histories.explain import describe, phrase
@@ -44,16 +44,33 @@ class Decision(NamedTuple):
     order: Callable[[], list[int]] = list
 
 
-Decider = Callable[
-    [Sequence[Operation], Sequence[int], Timeline, Specification],
-    Decision | None,
-]
-"""A function `(operations, positions, timeline, specification)` that checks one object.
+class Subhistory(NamedTuple):
+    """The operations on one object: those at `positions`, whose ranks `timeline` gives.
 
-`positions` selects the object's operations, and `timeline` gives the ranks of their calls and
-returns. The caller has already removed the operations that did not take effect, and pending reads.
-A decider always tests its own precondition, and returns None if it does not hold.
-"""
+    It has neither operations that did not take effect nor pending reads.
+    """
+
+    operations: Sequence[Operation]
+    positions: Sequence[int]
+    timeline: Timeline
+    specification: Specification
+
+    def describe(self, position: int) -> str:
+        return describe(self.operations[position])
+
+    def violation(self, *evidence: int | str, core: Iterable[int] | None = None) -> Decision:
+        """Return a violation with a line for each position or text in `evidence`.
+
+        The core is by default those positions. Pseudo-positions are left out of it.
+        """
+        lines = [f"  {one}" if isinstance(one, str) else self.describe(one) for one in evidence]
+        if core is None:
+            core = [one for one in evidence if isinstance(one, int)]
+        return Decision(lines, sorted({position for position in core if position >= 0}))
+
+
+Decider = Callable[[Subhistory], Decision | None]
+"""Checks one object. A decider tests its own precondition, and returns None if it does not hold."""
 
 
 T = TypeVar("T")

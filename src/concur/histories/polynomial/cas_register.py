@@ -49,43 +49,39 @@ Special cases:
 * An unobserved value may be written twice, unless it is the `old` of a mismatch.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Any
 
-from concur.histories.explain import describe, phrase
-from concur.histories.history import Operation
+from concur.histories.explain import phrase
 from concur.histories.identity import identity
 from concur.histories.linearizability.admission import unrecorded
-from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import Timeline
 from concur.histories.polynomial.base import (
     INITIAL,
     READS,
     WRITES,
     Decision,
+    Subhistory,
     abridged,
     explain_precedence,
 )
-from concur.histories.polynomial.clusters import Block, Cluster
+from concur.histories.polynomial.clusters import Block, Cluster, in_turn
 from concur.histories.polynomial.mismatch import MismatchPlacer, UnseenWrite
 from concur.histories.polynomial.overlap import overlap
 
+SEVERAL = -2
+"""In place of the position of a value's write, if it has more than one."""
 
-def decide_cas_register(
-    operations: Sequence[Operation],
-    positions: Sequence[int],
-    timeline: Timeline,
-    specification: Specification,
-) -> Decision | None:
+
+def decide_cas_register(part: Subhistory) -> Decision | None:
     """Decide one register in O(n log n); with mismatches, in O(n k) if k blocks overlap.
 
     Return None for other operations, if a value that is observed or is the `old` of a mismatch was
     written twice, or if a mismatch may need an order of blocks that is not tried.
     """
-    found = _Blocks(operations, timeline, getattr(specification, "start", None))
-    is_unrecorded = unrecorded(specification)
-    for position in positions:
-        op = operations[position]
+    found = _Blocks(part)
+    is_unrecorded = unrecorded(part.specification)
+    for position in part.positions:
+        op = part.operations[position]
         if op.f in READS:
             found.reads.append((identity(op.result), position))
         elif op.f in WRITES or op.f == "delete":
@@ -101,19 +97,19 @@ def decide_cas_register(
 
 
 class _Blocks:
-    def __init__(self, operations: Sequence[Operation], timeline: Timeline, start: Any) -> None:
-        self.operations = operations
-        self.calls, self.returns = timeline.calls, timeline.returns
-        self.start = start
+    def __init__(self, part: Subhistory) -> None:
+        self.part, self.operations = part, part.operations
+        self.calls, self.returns = part.timeline.calls, part.timeline.returns
+        self.start = start = getattr(part.specification, "start", None)
         self.reads: list[tuple[Any, int]] = []
-        self.writers: dict[Any, int | None] = {identity(start): INITIAL}  # None: written twice
+        self.writers: dict[Any, int] = {identity(start): INITIAL}
         self.written: dict[int, Any] = {INITIAL: identity(start)}
         self.olds: dict[int, Any] = {}  # successful or pending compare-and-set -> its `old`
         self.mismatches: list[tuple[Any, int]] = []
         self.clusters: dict[int, Cluster] = {}
 
     def add_write(self, value: Any, position: int) -> None:
-        self.writers[value] = None if value in self.writers else position
+        self.writers[value] = SEVERAL if value in self.writers else position
         self.written[position] = value
 
     def add_cas(self, position: int) -> bool:
@@ -146,29 +142,25 @@ class _Blocks:
                 todo.append(self.olds[writer])
         for value, position in seen.items():
             if value not in self.writers:
-                text = "  but the value that it saw was never written"
-                return Decision([describe(operations[position]), text], [position])
-        if any(self.writers[value] is None for value in seen) or any(
-            self.writers.get(old, INITIAL) is None for old, _ in self.mismatches
-        ):
+                return self.part.violation(position, "but the value that it saw was never written")
+        if SEVERAL in map(self.writers.get, [*seen, *(old for old, _ in self.mismatches)]):
             return None
-        violation = self._build_clusters()
-        if violation:
+        if violation := self._build_clusters():
             return violation
         chained = self._build_chains()
         if isinstance(chained, Decision):
             return chained
         for block in chained:
-            violation = self._check_block(block)
-            if violation:
+            if violation := self._check_block(block):
                 return violation
         made = [Block(block) for block in chained]
-        clash = overlap(made)
-        if clash:
+        if clash := overlap(made):
             return self._contradiction(*clash)
         made.sort(key=lambda block: min(block.last_call, block.first_return))
         if not self.mismatches:
-            return Decision(order=lambda: self._order(made))
+            return Decision(
+                order=lambda: in_turn((c for b in made for c in b.clusters), self.calls)
+            )
         return self._place_mismatches(made)
 
     def _build_clusters(self) -> Decision | None:
@@ -180,18 +172,11 @@ class _Blocks:
             elif operations[position].type == "ok" or value in self.seen:
                 op = operations[position]
                 shown = self.start if op.f == "delete" else op.value
-                cluster = Cluster(
-                    position, shown[1] if op.f == "cas" else shown, position, position
-                )
-                cluster.last_call, cluster.first_return = (
-                    self.calls[position],
-                    self.returns[position],
-                )
-                clusters[position] = cluster
+                shown = shown[1] if op.f == "cas" else shown
+                ranks = self.calls[position], self.returns[position]
+                clusters[position] = Cluster(position, shown, position, position, *ranks)
         for value, position in self.reads:
-            writer = self.writers[value]
-            assert writer is not None
-            cluster = clusters[writer]
+            cluster = clusters[self.writers[value]]
             cluster.reads.append(position)
             if self.calls[position] > cluster.last_call:
                 cluster.last_call, cluster.called_last = self.calls[position], position
@@ -200,18 +185,12 @@ class _Blocks:
         for position, old in self.olds.items():
             if position not in clusters:
                 continue
-            writer = self.writers[old]
-            assert writer is not None
-            cluster = clusters[writer]
-            if cluster.following is None:
-                cluster.following = clusters[position]
-                continue
-            rivals = (cluster.following.write, position)
-            lines = [describe(operations[p]) for p in rivals]
-            lines.append(
-                f"  but {phrase(cluster.value)} was written only once, so only one can succeed"
-            )
-            return Decision(lines, self._with_witnesses(rivals))
+            cluster = clusters[self.writers[old]]
+            if cluster.following is not None:
+                rivals = (cluster.following.write, position)
+                text = f"but {phrase(cluster.value)} was written only once, so only one can succeed"
+                return self.part.violation(*rivals, text, core=self._with_witnesses(rivals))
+            cluster.following = clusters[position]
         return None
 
     def _build_chains(self) -> list[list[Cluster]] | Decision:
@@ -230,7 +209,7 @@ class _Blocks:
             made.append(block)
         if not left:
             return made
-        lines = abridged(list(left), lambda p: describe(self.operations[p]))
+        lines = abridged(list(left), self.part.describe)
         text = "  but each of these needs the value of another, so none can be first"
         return Decision([*lines, text], self._with_witnesses(left))
 
@@ -245,24 +224,15 @@ class _Blocks:
         calls = self.calls
         latest = INITIAL
         for cluster in block:
-            write = cluster.write
-            if write != INITIAL:
-                if latest != INITIAL and cluster.first_return < calls[latest]:
-                    return self._early(cluster.returned_first, latest)
-                if cluster.first_return < calls[write]:
-                    return self._early(cluster.returned_first, write)
+            for late in (latest, cluster.write):
+                if late != INITIAL and cluster.first_return < calls[late]:
+                    text = (
+                        "but it returned before the call of this operation, which must precede it:"
+                    )
+                    return self.part.violation(cluster.returned_first, text, late)
             if latest == INITIAL or cluster.last_call > calls[latest]:
                 latest = cluster.called_last
         return None
-
-    def _early(self, early: int, late: int) -> Decision:
-        operations = self.operations
-        lines = [
-            describe(operations[early]),
-            "  but it returned before the call of this operation, which must precede it:",
-            describe(operations[late]),
-        ]
-        return Decision(lines, sorted((early, late)))
 
     def _contradiction(self, one: Block, other: Block) -> Decision:
         """Explain that each block has an operation that precedes one of the other block."""
@@ -282,22 +252,13 @@ class _Blocks:
                 lines.append(f"{chained} are linked by a chain of compare-and-sets")
         return Decision(lines, self._with_witnesses(core))
 
-    def _order(self, made: list[Block]) -> list[int]:
-        order = []
-        for block in made:
-            for cluster in block.clusters:
-                if cluster.write != INITIAL:
-                    order.append(cluster.write)
-                order += sorted(cluster.reads, key=self.calls.__getitem__)
-        return order
-
     def _place_mismatches(self, made: list[Block]) -> Decision | None:
         unseen = [
             UnseenWrite(self.calls[p], p, p not in self.olds, self.olds.get(p), value)
             for p, value in self.written.items()
             if p not in self.clusters
         ]
-        placer = MismatchPlacer(self.operations, self.calls, self.returns, made, unseen)
+        placer = MismatchPlacer(self.part, made, unseen)
         for old, position in self.mismatches:
             writer = self.writers.get(old)
             placer.add(position, old, None if writer is None else self.clusters.get(writer))

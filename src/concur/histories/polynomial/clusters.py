@@ -1,11 +1,14 @@
-"""Clusters and blocks: the units in which `cas_register` orders a register's operations."""
+"""Clusters and blocks: the units in which the register deciders order the operations."""
 
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Sequence
 from typing import Any
 
+import msgspec
 
-@dataclass(slots=True, eq=False)
-class Cluster:
+from concur.histories.polynomial.base import INITIAL
+
+
+class Cluster(msgspec.Struct, eq=False):
     """The write and the reads of one value, with their first return and last call.
 
     `following` is the cluster of the compare-and-set that replaced this value, if there is one.
@@ -17,7 +20,7 @@ class Cluster:
     returned_first: int
     last_call: int = -1  # their ranks
     first_return: int = -1
-    reads: list[int] = field(default_factory=list)
+    reads: list[int] = []
     following: "Cluster | None" = None
     block: "Block | None" = None
 
@@ -36,3 +39,13 @@ class Block:
         self.last_call, self.called_last = last.last_call, last
         first = min(clusters, key=lambda cluster: cluster.first_return)
         self.first_return, self.returned_first = first.first_return, first
+
+
+def in_turn(clusters: Iterable[Cluster], calls: Sequence[int]) -> list[int]:
+    """Return the operations of `clusters`, with each write followed by its reads."""
+    order = []
+    for cluster in clusters:
+        if cluster.write != INITIAL:
+            order.append(cluster.write)
+        order += sorted(cluster.reads, key=calls.__getitem__)
+    return order

@@ -15,15 +15,11 @@ additions of different amounts. The constraints among the returned totals hold f
 amounts, so they are checked first.
 """
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable
 from itertools import pairwise
 
-from concur.histories.explain import describe
-from concur.histories.history import Operation
 from concur.histories.identity import identity
-from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import Timeline
-from concur.histories.polynomial.base import Decision
+from concur.histories.polynomial.base import Decision, Subhistory
 from concur.histories.polynomial.sweep import Stuck, Swept, sweep
 from concur.machines.base import INT_MAX, INT_MIN
 
@@ -31,25 +27,20 @@ ANONYMOUS = -1
 """The pool of the anonymous additions. Each completed fetch-and-add has a pool of its own."""
 
 
-def decide_counter(
-    operations: Sequence[Operation],
-    positions: Sequence[int],
-    timeline: Timeline,
-    specification: Specification,
-) -> Decision | None:
+def decide_counter(part: Subhistory) -> Decision | None:
     """Decide one counter in O(n log n).
 
     Return None if an amount is negative, if anonymous additions have different amounts, if a result
     is not an integer, or if the total could overflow 64 bits, which the counter rejects.
     """
-    start = getattr(specification, "start", 0)
+    operations, start = part.operations, getattr(part.specification, "start", 0)
     known: list[int] = []  # completed fetch-and-adds
     reads: list[int] = []  # reads, and fetch-and-adds of 0
     anonymous: list[int] = []
     idle: list[int] = []
     amounts = set()
     most = start
-    for position in positions:
+    for position in part.positions:
         op = operations[position]
         if op.f not in ("read", "add", "fetch-add"):
             return None
@@ -75,40 +66,27 @@ def decide_counter(
     if most > INT_MAX or start < INT_MIN:
         return None
     known.sort(key=lambda p: operations[p].result)
-    violation = _contradiction(operations, known, start)
-    violation = violation or _decreasing_totals(operations, timeline, [*reads, *known])
-    if violation:
+    violation = _contradiction(part, known, start) or _decreasing_totals(part, [*reads, *known])
+    if violation or len(amounts) > 1:
         return violation
-    if len(amounts) > 1:
-        return None
-    counter = _Counter(operations, positions, timeline, start, known, anonymous, amounts)
-    return counter.decide(reads, idle)
+    return _Counter(part, start, known, anonymous).decide(reads, idle)
 
 
-def _contradiction(
-    operations: Sequence[Operation], known: list[int], start: int
-) -> Decision | None:
+def _contradiction(part: Subhistory, known: list[int], start: int) -> Decision | None:
     """Return a violation among the completed fetch-and-adds, given sorted by result, or None."""
-    if known and operations[known[0]].result < start:
-        op = operations[known[0]]
-        return Decision([describe(op), f"  but the total was never below {start}"], [known[0]])
+    if known and part.operations[known[0]].result < start:
+        return part.violation(known[0], f"but the total was never below {start}")
     for first, second in pairwise(known):
-        one, other = operations[first], operations[second]
+        one, other = part.operations[first], part.operations[second]
         if other.result < one.result + one.value:
-            lines = [
-                describe(one),
-                describe(other),
-                f"  but the total went from {one.result} to {one.result + one.value} in one step "
-                "and never decreases",
-            ]
-            return Decision(lines, sorted((first, second)))
+            jump = f"the total went from {one.result} to {one.result + one.value} in one step"
+            return part.violation(first, second, f"but {jump} and never decreases")
     return None
 
 
-def _decreasing_totals(
-    operations: Sequence[Operation], timeline: Timeline, observers: list[int]
-) -> Decision | None:
+def _decreasing_totals(part: Subhistory, observers: list[int]) -> Decision | None:
     """Return a violation if two returned totals decrease in real time, or None."""
+    operations, timeline = part.operations, part.timeline
 
     def place(position: int) -> tuple[int, bool]:
         op = operations[position]
@@ -122,13 +100,8 @@ def _decreasing_totals(
         if place(position) != last:
             last, latest = place(position), before
         if latest >= 0 and timeline.returns[position] < timeline.calls[latest]:
-            one, other = operations[latest], operations[position]
-            lines = [
-                describe(other),
-                describe(one),
-                "  but the total never decreases, and the first precedes the second",
-            ]
-            return Decision(lines, sorted((latest, position)))
+            text = "but the total never decreases, and the first precedes the second"
+            return part.violation(position, latest, text)
         if before < 0 or timeline.calls[position] > timeline.calls[before]:
             before = position
     return None
@@ -142,20 +115,11 @@ class _Counter:
     """
 
     def __init__(
-        self,
-        operations: Sequence[Operation],
-        positions: Sequence[int],
-        timeline: Timeline,
-        start: int,
-        known: list[int],
-        anonymous: list[int],
-        amounts: set[int],
+        self, part: Subhistory, start: int, known: list[int], anonymous: list[int]
     ) -> None:
-        self.operations = operations
-        self.positions = positions
-        self.timeline = timeline
+        self.part, operations = part, part.operations
         self.anonymous = anonymous
-        self.amount = max(amounts, default=0)
+        self.amount = operations[anonymous[0]].value if anonymous else 0
         self.pools: dict[int, Hashable] = dict.fromkeys(anonymous, ANONYMOUS)
         self.owners: dict[int, int] = {}  # phase -> the fetch-and-add that ends it
         self.phases: dict[int, int] = {}  # total -> phase
@@ -188,7 +152,7 @@ class _Counter:
         return True
 
     def decide(self, reads: list[int], idle: list[int]) -> Decision:
-        operations = self.operations
+        operations = self.part.operations
         if self.unreachable >= 0:
             return self._impossible_total(self.unreachable)
         for position in reads:
@@ -209,24 +173,22 @@ class _Counter:
                 phase += 1
             return phase
 
-        done = sweep([*self.pools, *reads], self.timeline, self.pools, pool_of, ahead)
+        done = sweep([*self.pools, *reads], self.part.timeline, self.pools, pool_of, ahead)
         if isinstance(done, Stuck):
             return self._stuck(done, targets)
-        calls = self.timeline.calls
+        calls = self.part.timeline.calls
         moments = [*done.moments, *(calls[p] for p in idle)]
         return Decision(order=Swept([*done.order, *idle], moments).by_moment)
 
     def _impossible_total(self, position: int) -> Decision:
-        op = self.operations[position]
-        lines = [describe(op), "  but no combination of the additions gives this total"]
-        return Decision(lines, sorted(self.positions))
+        text = "but no combination of the additions gives this total"
+        return self.part.violation(position, text, core=self.part.positions)
 
     def _stuck(self, stuck: Stuck, targets: dict[int, int]) -> Decision:
         """Explain a failed sweep. The core has later calls only if their totals fix their place."""
-        operations = self.operations
         total = next(t for t, phase in self.phases.items() if phase == stuck.phase)
         missing = self.owners.get(stuck.phase)
-        lines = [describe(operations[stuck.operation])]
+        lines = [self.part.describe(stuck.operation)]
         passed = targets.get(stuck.operation, stuck.phase) < stuck.phase
         if passed:
             lines.append(f"  but the total was already {total} or more when it was called, after")
@@ -234,11 +196,11 @@ class _Counter:
             lines.append(f"  but the additions called so far give a total of at most {total}")
         else:
             lines.append(f"  but the total cannot have gone beyond {total} before it returned:")
-            lines.append("  " + describe(operations[missing]))
+            lines.append("  " + self.part.describe(missing))
         if stuck.cause != stuck.operation:
-            lines.append("  " + describe(operations[stuck.cause]))
-        calls = self.timeline.calls
-        involved = {p for p in self.positions if calls[p] <= stuck.rank}
+            lines.append("  " + self.part.describe(stuck.cause))
+        calls = self.part.timeline.calls
+        involved = {p for p in self.part.positions if calls[p] <= stuck.rank}
         last = max(stuck.phase, targets.get(stuck.operation, 0))
         involved.update(owner for phase, owner in self.owners.items() if phase <= last)
         involved.add(stuck.operation)

@@ -10,40 +10,27 @@ from typing import Any
 
 from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
-from concur.histories.identity import identity
+from concur.histories.identity import grouped, identity
 from concur.histories.linearizability.admission import unrecorded
-from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import NEVER, Timeline
-from concur.histories.polynomial.base import INITIAL, Decision
+from concur.histories.linearizability.timeline import Timeline
+from concur.histories.polynomial.base import INITIAL, Decision, Subhistory
 from concur.histories.polynomial.lifetimes import NO_POSITION, Lifetime, Lifetimes
 
 
 def lifetimes(
-    operations: Sequence[Operation],
-    positions: Sequence[int],
-    timeline: Timeline,
-    specification: Specification,
-    inserts: tuple[str, ...],
-    removals: tuple[str, ...],
-    peeks: tuple[str, ...],
+    part: Subhistory, inserts: tuple[str, ...], removals: tuple[str, ...], peeks: tuple[str, ...]
 ) -> Lifetimes | Decision | None:
     """Return the lifetimes of all values, or a Decision if one value alone shows a violation.
 
     Return None if an observed value was inserted twice, or if an operation is not supported.
     """
+    operations, positions, timeline, specification = part
     start: Sequence[Any] = getattr(specification, "start", None) or ()
     history = Lifetimes(operations)
     first, last = history.first, history.last
     _moments(history, positions, timeline, len(start))
     end = history.end
-    of: dict[Any, Lifetime | None] = {}  # None: inserted twice
-    every: list[Lifetime] = []
-    for moment, value in enumerate(start):
-        name = identity(value)
-        lifetime = Lifetime(0, value, INITIAL, moment, end)
-        lifetime.present_from = moment
-        of[name] = None if name in of else lifetime
-        every.append(lifetime)
+    every = [Lifetime(value, INITIAL, moment, moment, end) for moment, value in enumerate(start)]
     is_unrecorded = unrecorded(specification)
     accesses = []
     for position in positions:
@@ -51,14 +38,10 @@ def lifetimes(
         if op.type == "fail":
             return None
         if op.f in inserts:
-            name = identity(op.value)
             has_result = op.type == "ok" and op.result is not None and not is_unrecorded(op)
-            if has_result and identity(op.result) != name:
+            if has_result and identity(op.result) != identity(op.value):
                 return None
-            lifetime = Lifetime(0, op.value, position, first[position], end)
-            lifetime.present_from = last[position]
-            of[name] = None if name in of else lifetime
-            every.append(lifetime)
+            every.append(Lifetime(op.value, position, first[position], last[position], end))
         elif op.f not in removals and op.f not in peeks:
             return None
         elif op.type == "info":
@@ -67,21 +50,18 @@ def lifetimes(
         else:
             if op.f in removals:
                 history.removals.append(position)
-            if op.result is None:
-                history.empty.append(position)
-            else:
-                accesses.append(position)
+            (history.empty if op.result is None else accesses).append(position)
+    of = grouped(every, lambda lifetime: identity(lifetime.value))
     violation: Decision | None = None
     for position in accesses:
         op = operations[position]
         name = identity(op.result)
         if name not in of:
-            lines = [describe(op), f"  but {phrase(op.result)} was never inserted"]
-            violation = Decision(lines, [position])
+            violation = part.violation(position, f"but {phrase(op.result)} was never inserted")
             continue
-        found = of[name]
-        if found is None:
+        if len(of[name]) > 1:
             return None
+        [found] = of[name]
         if op.f in removals:
             if found.removed_by != NO_POSITION:
                 violation = _removed_twice(operations, found, position)
@@ -96,62 +76,42 @@ def lifetimes(
             continue  # a pending insertion that was never observed
         lifetime.number = len(history.all)
         history.all.append(lifetime)
-        violation = _set_interval(history, lifetime)
-        if violation is not None:
+        if violation := _set_interval(part, history, lifetime):
             return violation
     return history
 
 
 def _moments(history: Lifetimes, positions: Sequence[int], timeline: Timeline, moment: int) -> None:
     """Assign each operation its first and last moment, numbering from `moment`."""
-    calls, returns = timeline.calls, timeline.returns
-    events = [(calls[p], p, True) for p in positions]
-    events += [(returns[p], p, False) for p in positions if returns[p] < NEVER]
-    events.sort()
-    first, last = history.first, history.last
     returned = False
-    for _, position, is_call in events:
-        if is_call:
-            moment += returned
-            returned = False
-            first[position] = moment
-        else:
-            returned = True
-            last[position] = moment
+    for _, position, is_return in timeline.events(positions):
+        moment += returned and not is_return
+        (history.last if is_return else history.first)[position] = moment
+        returned = is_return
     history.end = moment + 1
     for position in positions:
-        if returns[position] == NEVER:
-            last[position] = history.end
+        history.last.setdefault(position, history.end)
 
 
-def _set_interval(history: Lifetimes, lifetime: Lifetime) -> Decision | None:
+def _set_interval(part: Subhistory, history: Lifetimes, lifetime: Lifetime) -> Decision | None:
     """Compute the critical interval. Return a violation if an access is too early or too late."""
-    operations, first, last = history.operations, history.first, history.last
+    first, last = history.first, history.last
     for access in lifetime.accesses:
         if last[access] < lifetime.seen:
             lifetime.seen, lifetime.seen_by = last[access], access
         if first[access] > lifetime.used:
             lifetime.used, lifetime.used_by = first[access], access
-    name = phrase(lifetime.value)
     if lifetime.seen < lifetime.called:
-        lines = [
-            describe(operations[lifetime.seen_by]),
-            f"  but it returned before the only insertion of {name} was called:",
-            describe(operations[lifetime.insert]),
-        ]
-        return Decision(lines, [lifetime.seen_by, lifetime.insert])
+        text = f"but it returned before the only insertion of {phrase(lifetime.value)} was called:"
+        return part.violation(lifetime.seen_by, text, lifetime.insert)
     if lifetime.seen < lifetime.present_from:
         lifetime.present_from, lifetime.from_op = lifetime.seen, lifetime.seen_by
     removal = lifetime.removed_by
     if removal != NO_POSITION:
         if last[removal] < lifetime.used:
-            lines = [
-                describe(operations[lifetime.used_by]),
-                f"  but {name} had been removed before, and was inserted only once:",
-                describe(operations[removal]),
-            ]
-            core = {lifetime.used_by, removal, lifetime.insert}
-            return Decision(lines, sorted(p for p in core if p >= 0))
+            name, used = phrase(lifetime.value), lifetime.used_by
+            text = f"but {name} had been removed before, and was inserted only once:"
+            return part.violation(used, text, removal, core=(used, removal, lifetime.insert))
         lifetime.present_until, lifetime.until_op = lifetime.used, lifetime.used_by
     return None
 

@@ -11,40 +11,22 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from heapq import heappop, heappush
 
-from concur.histories.history import Operation
-from concur.histories.linearizability.timeline import NEVER, Timeline
-from concur.histories.polynomial.base import Decision
+from concur.histories.identity import grouped
+from concur.histories.linearizability.timeline import NEVER
+from concur.histories.polynomial.base import Decision, Subhistory
 
 
-def with_lengths(
-    decision: Decision,
-    operations: Sequence[Operation],
-    timeline: Timeline,
-    lengths: Sequence[int],
-    start: int,
-    grows: Sequence[str],
-    shrinks: Sequence[str],
-) -> Decision | None:
-    """Extend `decision`, which covers all other operations, by the positions in `lengths`.
-
-    `start` is the initial size. An operation whose `f` is in `grows` adds a value. One whose `f` is
-    in `shrinks` removes a value, unless it found the queue empty.
-    """
-    if decision.anomaly or not lengths:
-        return decision
+def with_lengths(part: Subhistory, decision: Decision, lengths: Sequence[int]) -> Decision | None:
+    """Extend `decision`, which linearizes all other operations, by the positions in `lengths`."""
+    operations, _, timeline, specification = part
+    start = len(getattr(specification, "start", ()))
     order = decision.order()
     sizes = [start]  # before each operation of the order, and after the last
     for position in order:
         op = operations[position]
-        change = 0
-        if op.f in grows:
-            change = 1
-        elif op.f in shrinks and (op.type == "info" or op.result is not None):
-            change = -1 if sizes[-1] else 0
-        sizes.append(sizes[-1] + change)
-    places: dict[int, list[int]] = {}
-    for place, size in enumerate(sizes):
-        places.setdefault(size, []).append(place)
+        removes = op.f == "dequeue" and (op.type == "info" or op.result is not None)
+        sizes.append(max(0, sizes[-1] + (op.f == "enqueue") - removes))
+    places = grouped(range(len(sizes)), sizes.__getitem__)
     calls, returns = timeline.calls, timeline.returns
     least_after = _least_after(order, calls)
     called = [rank for rank, _ in least_after]
@@ -68,14 +50,8 @@ def with_lengths(
             return None
         found.append((eligible[first], call, position))
         heappush(placed, (returns[position], eligible[first]))
-    found.sort()
-
-    def whole() -> list[int]:
-        fitted = [(place, 0, call, position) for place, call, position in found]
-        rest = [(place, 1, 0, position) for place, position in enumerate(order)]
-        return [position for *_, position in sorted(fitted + rest)]
-
-    return Decision(order=whole)
+    found += [(place, NEVER, position) for place, position in enumerate(order)]
+    return Decision(order=lambda: [position for _, _, position in sorted(found)])
 
 
 def _least_after(order: Sequence[int], calls: Sequence[int]) -> list[tuple[int, int]]:

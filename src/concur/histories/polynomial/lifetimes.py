@@ -40,31 +40,14 @@ NO_POSITION = -2
 class Lifetime:
     """The operations on one value, and the moments between which it must be present."""
 
-    __slots__ = (
-        "accesses",
-        "called",
-        "from_op",
-        "insert",
-        "number",
-        "present_from",
-        "present_until",
-        "removed_by",
-        "seen",
-        "seen_by",
-        "until_op",
-        "used",
-        "used_by",
-        "value",
-    )
-
-    def __init__(self, number: int, value: Any, insert: int, called: int, end: int) -> None:
-        self.number = number  # index in `Lifetimes.all`
+    def __init__(self, value: Any, insert: int, called: int, returned: int, end: int) -> None:
+        self.number = 0  # index in `Lifetimes.all`
         self.value = value
         self.insert = insert  # a position, as are the entries of the next two fields
         self.removed_by = NO_POSITION
         self.accesses: list[int] = []  # peeks and removal
         self.called = called  # first moment of the insertion
-        self.present_from = end  # the latest moment at which it can have been inserted
+        self.present_from = returned  # the latest moment at which it can have been inserted
         self.from_op = insert  # the operation whose return sets that bound
         self.seen = end  # the latest moment at which it can have been first accessed
         self.seen_by = NO_POSITION
@@ -189,29 +172,24 @@ class Lifetimes:
         If no completed operation removed it, include every removal called by the moment `until`.
         """
         found = [lifetime.insert, lifetime.from_op, lifetime.used_by, lifetime.until_op]
-        if (
-            lifetime.removed_by == NO_POSITION
-            or self.operations[lifetime.removed_by].type == "info"
-        ):
+        removal = lifetime.removed_by
+        if removal == NO_POSITION or self.operations[removal].type == "info":
             found += [p for p in self.removals + self.pending if self.first[p] <= until]
         return [p for p in found if p >= 0]
 
-
-def explain_blocked(history: Lifetimes, blocked: Blocked, what: str) -> Decision:
-    """Explain that `what` ("a value", say) was present throughout the blocked operation."""
-    operations = history.operations
-    chain = history.cover(blocked.others, blocked.first, blocked.last)
-    lines = [
-        describe(operations[blocked.position]),
-        f"  but {what} must have been present throughout:",
-    ]
-    core = [blocked.position]
-    if blocked.saw is not None:
-        core += [p for p in (blocked.saw.insert, blocked.saw.removed_by) if p >= 0]
-    for lifetime in chain[:SHOWN_MAX]:
-        lines += history.presence(lifetime)
-    if len(chain) > SHOWN_MAX:
-        lines.append(f"and so on, {len(chain) - SHOWN_MAX} more")
-    for lifetime in chain:
-        core += history.evidence(lifetime, blocked.last)
-    return Decision(lines, sorted(set(core)))
+    def explain(self, blocked: Blocked) -> Decision:
+        """Explain that other values were present throughout the blocked operation."""
+        chain = self.cover(blocked.others, blocked.first, blocked.last)
+        what = "a value" if blocked.saw is None else "a smaller value"
+        lines = [describe(self.operations[blocked.position])]
+        lines.append(f"  but {what} must have been present throughout:")
+        core = [blocked.position]
+        if blocked.saw is not None:
+            core += [p for p in (blocked.saw.insert, blocked.saw.removed_by) if p >= 0]
+        for lifetime in chain[:SHOWN_MAX]:
+            lines += self.presence(lifetime)
+        if len(chain) > SHOWN_MAX:
+            lines.append(f"and so on, {len(chain) - SHOWN_MAX} more")
+        for lifetime in chain:
+            core += self.evidence(lifetime, blocked.last)
+        return Decision(lines, sorted(set(core)))

@@ -22,16 +22,13 @@ was called first, and each one whose owner a later `holder` returned.
 """
 
 from bisect import bisect_left
-from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
 
 from concur.histories.explain import describe, phrase
-from concur.histories.history import Operation
 from concur.histories.identity import identity
-from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import NEVER, Timeline
-from concur.histories.polynomial.base import INITIAL, Decision
+from concur.histories.linearizability.timeline import NEVER
+from concur.histories.polynomial.base import INITIAL, Decision, Subhistory
 from concur.histories.polynomial.lock_tokens import decide_token_lock, explain_stuck
 from concur.histories.polynomial.sweep import Stuck, sweep
 
@@ -39,12 +36,7 @@ LAST_MAX = 8
 """The most pending acquires that are tried as the last successful one."""
 
 
-def decide_lock(
-    operations: Sequence[Operation],
-    positions: Sequence[int],
-    timeline: Timeline,
-    specification: Specification,
-) -> Decision | None:
+def decide_lock(part: Subhistory) -> Decision | None:
     """Decide one lock in O(n log n).
 
     Return None if an owner's operations overlap, if a result has the wrong type, or if more than
@@ -52,37 +44,29 @@ def decide_lock(
     """
     owners: dict[int, list[int]] = {}
     holders: list[int] = []
-    for position in positions:
-        op = operations[position]
+    for position in part.positions:
+        op = part.operations[position]
         if op.f == "holder":
             holders.append(position)
         elif type(op.value) is not int:
-            return decide_token_lock(operations, positions, timeline, specification)
+            return decide_token_lock(part)
         elif op.type == "ok" and type(op.result) is not bool:
             return None
         else:
             owners.setdefault(op.value, []).append(position)
     if not owners:
-        return decide_token_lock(operations, positions, timeline, specification)
-    calls, returns = timeline.calls, timeline.returns
+        return decide_token_lock(part)
+    calls, returns = part.timeline.calls, part.timeline.returns
     for own in owners.values():
         own.sort(key=calls.__getitem__)
         if any(returns[a] > calls[b] for a, b in pairwise(own)):
             return None
-    return _Holds(operations, timeline, specification, owners, holders).decide()
+    return _Holds(part, owners, holders).decide()
 
 
 class _Holds:
-    def __init__(
-        self,
-        operations: Sequence[Operation],
-        timeline: Timeline,
-        specification: Specification,
-        owners: dict[int, list[int]],
-        holders: list[int],
-    ) -> None:
-        self.operations = operations
-        self.timeline = timeline
+    def __init__(self, part: Subhistory, owners: dict[int, list[int]], holders: list[int]) -> None:
+        self.operations, self.positions, self.timeline, specification = part
         self.start = specification.initial().owner
         self.owners = owners
         self.failed: list[int] = []
@@ -91,8 +75,7 @@ class _Holds:
         self.pending: dict[int, int] = {}  # owner -> pending acquire
 
     def decide(self) -> Decision | None:
-        violation = self._pair()
-        if violation:
+        if violation := self._pair():
             return violation
         calls, returns = self.timeline.calls, self.timeline.returns
         self.holds.sort(key=lambda hold: -1 if hold[1] == INITIAL else returns[hold[1]])
@@ -111,15 +94,13 @@ class _Holds:
         last = [*last[:1], *(owner for owner in seen if owner != last[0])]
         if len(last) > LAST_MAX:
             return None
-        farthest = None
+        failures = []
         for owner in last or (None,):
             decision, rank = self._decide(owner)
             if not decision.anomaly:
                 return decision
-            if farthest is None or rank > farthest[1]:
-                farthest = decision, rank
-        assert farthest is not None
-        return farthest[0]
+            failures.append((rank, decision))
+        return max(failures, key=lambda failure: failure[0])[1]
 
     def _pair(self) -> Decision | None:
         """Pair each acquire with its release. Return a violation, or None."""
@@ -218,8 +199,7 @@ class _Holds:
     def _core(self, stuck: Stuck) -> list[int]:
         """Return the operations called before the stuck one returned, and those that order them."""
         calls, rank = self.timeline.calls, self.timeline.returns[stuck.operation]
-        everything = [*(p for own in self.owners.values() for p in own), *self.holders]
-        core = {p for p in everything if calls[p] <= rank}
+        core = {p for p in self.positions if calls[p] <= rank}
         known = max(
             (i for i, (_, acquire, _) in enumerate(self.holds) if acquire in core), default=-1
         )

@@ -16,48 +16,31 @@ It also declines if a pending or failed release names a token above the highest 
 pending acquire may have received.
 """
 
+from collections import Counter
 from collections.abc import Hashable, Sequence
 from typing import Any
 
 from concur.histories.explain import describe
 from concur.histories.history import Operation
 from concur.histories.identity import identity
-from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import Timeline
-from concur.histories.polynomial.base import Decision
+from concur.histories.polynomial.base import Decision, Subhistory
 from concur.histories.polynomial.sweep import Stuck, sweep
 
 
-def decide_token_lock(
-    operations: Sequence[Operation],
-    positions: Sequence[int],
-    timeline: Timeline,
-    specification: Specification,
-) -> Decision | None:
+def decide_token_lock(part: Subhistory) -> Decision | None:
     """Decide one lock.
 
     Return None if a value or result has the wrong type, or if pending operations leave the holder
     of a token ambiguous.
     """
-    found = _Tokens(operations, positions, timeline, specification.initial().owner)
-    for position in positions:
-        if not found.record(position):
-            return None
-    return found.decide()
+    found = _Tokens(part)
+    return found.decide() if all(map(found.record, part.positions)) else None
 
 
 class _Tokens:
-    def __init__(
-        self,
-        operations: Sequence[Operation],
-        positions: Sequence[int],
-        timeline: Timeline,
-        start: Any,
-    ) -> None:
-        self.operations = operations
-        self.positions = positions
-        self.timeline = timeline
-        self.start = start
+    def __init__(self, part: Subhistory) -> None:
+        self.operations, self.positions, self.timeline, specification = part
+        self.start = start = specification.initial().owner
         self.acquires: dict[int, int] = {}  # token -> the acquire that returned it
         self.releases: dict[int, int] = {}  # token -> the release that ended its hold
         self.owners: dict[int, Any] = {0: start}  # token -> owner
@@ -131,12 +114,10 @@ class _Tokens:
             return self._decision(
                 [f"token {last} was issued, but at most {got} acquires succeeded"]
             )
-        lacking: dict[Any, int] = {}  # owner -> number of tokens that went to its pending acquires
+        lacking = Counter[Any]()  # owner -> number of tokens that went to its pending acquires
         for token in range(1, last + 1):
             if token not in self.owners:
-                owners = {
-                    self.operations[p].value[0]: None for p in self.pending_releases.get(token, ())
-                }
+                owners = {self.operations[p].value[0] for p in self.pending_releases.get(token, ())}
                 if len(owners) > 1:
                     return None
                 if not owners:
@@ -144,14 +125,11 @@ class _Tokens:
                     return self._decision([text])
                 self.owners[token] = next(iter(owners))
             if token not in self.acquires:
-                owner = self.owners[token]
-                lacking[owner] = lacking.get(owner, 0) + 1
+                lacking[self.owners[token]] += 1
         later = self._next_owner(lacking)
-        for position in self.observers:
-            op = self.operations[position]
-            if op.f == "release" and op.value[1] > last and later is not None:
-                return None
-        if later is not None and any(token > last for token in self.pending_releases):
+        observers = map(self.operations.__getitem__, self.observers)
+        named = [*self.pending_releases, *(op.value[1] for op in observers if op.f == "release")]
+        if later is not None and any(token > last for token in named):
             return None
         return self._sweep(last, later)
 
@@ -245,9 +223,4 @@ def explain_stuck(operations: Sequence[Operation], stuck: Stuck, state: str) -> 
 
 
 def _names_token(pair: Any) -> bool:
-    return (
-        isinstance(pair, tuple | list)
-        and len(pair) == 2
-        and type(pair[0]) is str
-        and type(pair[1]) is int
-    )
+    return isinstance(pair, tuple | list) and list(map(type, pair)) == [str, int]

@@ -29,11 +29,16 @@ WORK_MAX = 1_000_000
 
 
 class Earliest:
-    """A Fenwick tree that finds the earliest end among the intervals starting after a moment."""
+    """A Fenwick tree that finds the earliest end among the intervals starting after a moment.
 
-    def __init__(self, end: int) -> None:
-        self._end = end
-        self._least = [end] * (end + 2)
+    It starts with the intervals of the operations that found the collection empty.
+    """
+
+    def __init__(self, history: Lifetimes) -> None:
+        self._end = history.end
+        self._least = [history.end] * (history.end + 2)
+        for position in history.empty:
+            self.add(history.first[position], history.last[position])
 
     def add(self, first: int, last: int) -> None:
         node, least = self._end - first + 1, self._least

@@ -15,14 +15,12 @@ way at most once.
 """
 
 from bisect import bisect_left, insort
-from collections.abc import Sequence
 from heapq import heapify, heappop, heappush
 from typing import Any, NamedTuple
 
 from concur.histories.explain import describe, phrase
-from concur.histories.history import Operation
 from concur.histories.linearizability.timeline import NEVER
-from concur.histories.polynomial.base import INITIAL, Decision
+from concur.histories.polynomial.base import INITIAL, Decision, Subhistory
 from concur.histories.polynomial.clusters import Block, Cluster
 
 
@@ -66,16 +64,9 @@ class MismatchPlacer:
     `placed` collects (moment, turn, position); sorting it gives the linearization.
     """
 
-    def __init__(
-        self,
-        operations: Sequence[Operation],
-        calls: Sequence[int],
-        returns: Sequence[int],
-        blocks: list[Block],
-        unseen: list[UnseenWrite],
-    ) -> None:
-        self.operations = operations
-        self.calls, self.returns = calls, returns
+    def __init__(self, part: Subhistory, blocks: list[Block], unseen: list[UnseenWrite]) -> None:
+        self.operations = part.operations
+        self.calls, self.returns = part.timeline.calls, part.timeline.returns
         self.blocks = blocks
         for number, block in enumerate(blocks):
             block.number = number
@@ -272,8 +263,7 @@ class MismatchPlacer:
             core.add(self._witness(following))
         else:
             for other in self.blocks:
-                first = other.clusters[0].write
-                called = self.calls[first] if first != INITIAL else -1
+                called = self._call(other.clusters[0])
                 if other is not block and called < end and other.first_return > block.last_call:
                     return None
             if any(

@@ -13,19 +13,12 @@ forward one. Once the forward zones are sorted by their start, it suffices to co
 from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import pairwise
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 from concur.histories.linearizability.timeline import NEVER
+from concur.histories.polynomial.clusters import Block, Cluster
 
-
-class Zone(Protocol):
-    """A group of operations, given by the ranks of its first return and its last call."""
-
-    first_return: int
-    last_call: int
-
-
-Z = TypeVar("Z", bound=Zone)
+Z = TypeVar("Z", Cluster, Block)
 
 
 def overlap(zones: Sequence[Z]) -> tuple[Z, Z] | None:

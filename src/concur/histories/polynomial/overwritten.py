@@ -13,36 +13,27 @@ The initial value counts as a write that returned before every other event. A pe
 returns, so it is never overwritten. Failed compare-and-sets are ignored.
 """
 
-from collections.abc import Sequence
 from typing import Any
 
-from concur.histories.explain import describe, phrase
-from concur.histories.history import Operation
+from concur.histories.explain import phrase
 from concur.histories.identity import identity
-from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import Timeline
-from concur.histories.polynomial.base import INITIAL, READS, WRITES, Decision
+from concur.histories.polynomial.base import INITIAL, READS, WRITES, Decision, Subhistory
 
 Witness = tuple[int, Any, int]
 """A completed operation: the rank of its call, the value after it, and its position."""
 NO_WITNESS: Witness = (-1, object(), INITIAL)
 
 
-def overwritten(
-    operations: Sequence[Operation],
-    positions: Sequence[int],
-    timeline: Timeline,
-    specification: Specification,
-) -> Decision | None:
+def overwritten(part: Subhistory) -> Decision | None:
     """Return the violation if the register has a stale read; otherwise None, which proves nothing.
 
     Takes linear time after sorting the events. Does not apply to appends or scans.
     """
+    operations, positions, timeline, specification = part
     calls, returns = timeline.calls, timeline.returns
     initial = getattr(specification, "start", None)
     reads: dict[int, Any] = {}
     writes: dict[int, Any] = {}
-    events = []
     for position in positions:
         op = operations[position]
         if op.type == "fail":
@@ -55,18 +46,15 @@ def overwritten(
             reads[position], writes[position] = op.value[0], identity(op.value[1])
         else:
             return None
-        events.append((calls[position], position))
-        if op.type == "ok":
-            events.append((returns[position], position))
     # For each value: the latest return among its writes called so far, and that write's position.
     last_write = {identity(initial): (-1, INITIAL)}
     # Among the operations that have returned, `latest` was called last, and `other` was called last
     # of those with a different value than `latest`.
     latest = other = NO_WITNESS
     before_read: dict[int, Witness] = {}
-    for rank, position in sorted(events):
+    for rank, position, is_return in timeline.events(reads.keys() | writes.keys()):
         value = identity(reads.get(position))
-        if rank == calls[position]:
+        if not is_return:
             if position in reads:
                 before_read[position] = other if latest[1] == value else latest
             if position in writes:
@@ -77,9 +65,11 @@ def overwritten(
             witness = before_read.pop(position)
             if value not in last_write or last_write[value][0] < witness[0]:
                 sources = [p for p in writes if writes[p] == value and calls[p] < rank]
-                return _stale(
-                    operations, position, reads[position], sources, witness[2], last_write
-                )
+                name = phrase(reads[position])
+                if value not in last_write:
+                    text = f"but no write of {name} was called before it returned"
+                    return part.violation(position, text)
+                return _stale(part, position, name, sources, witness[2])
         done = calls[position], writes.get(position, value), position
         if done[0] > latest[0]:
             latest, other = done, other if done[1] == latest[1] else latest
@@ -88,26 +78,10 @@ def overwritten(
     return None
 
 
-def _stale(
-    operations: Sequence[Operation],
-    read: int,
-    value: Any,
-    sources: list[int],
-    witness: int,
-    last_write: dict[Any, tuple[int, int]],
-) -> Decision:
-    lines, name = [describe(operations[read])], phrase(value)
-    if identity(value) not in last_write:
-        return Decision([*lines, f"  but no write of {name} was called before it returned"], [read])
+def _stale(part: Subhistory, read: int, name: str, sources: list[int], witness: int) -> Decision:
+    written: list[int | str] = [f"but {name} was only the initial value"]
     if sources:
-        lines += [
-            f"  but every write of {name} that it could have seen had returned, the last one here:",
-            describe(operations[last_write[identity(value)][1]]),
-        ]
-    else:
-        lines.append(f"  but {name} was only the initial value")
-    lines += [
-        "  and after that, before its call, the register held another value:",
-        describe(operations[witness]),
-    ]
-    return Decision(lines, sorted({read, witness, *sources}))
+        text = f"but every write of {name} that it could have seen had returned, the last one here:"
+        written = [text, max(sources, key=part.timeline.returns.__getitem__)]
+    then = "and after that, before its call, the register held another value:"
+    return part.violation(read, *written, then, witness, core=(read, witness, *sources))

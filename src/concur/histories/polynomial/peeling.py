@@ -7,6 +7,7 @@ is left at a moment, the sums on the path to the root therefore identify it.
 """
 
 from collections.abc import Iterator, Sequence
+from itertools import accumulate
 
 from concur.histories.polynomial.lifetimes import NO_POSITION, Lifetime, Lifetimes
 from concur.histories.polynomial.merge_order import Layer
@@ -74,9 +75,7 @@ class Peeling:
                 count[lifetime.present_until] -= 1
                 names[lifetime.present_from + 1] += value
                 names[lifetime.present_until] -= value
-        for moment in range(end + 1):
-            count[moment + 1] += count[moment]
-            names[moment + 1] += names[moment]
+        count, names = list(accumulate(count)), list(accumulate(names))
         quiet = [0] * (end + 2)  # the next moment at which no value is critical
         quiet[end] = quiet[end + 1] = end
         for moment in range(end - 1, -1, -1):
@@ -102,20 +101,20 @@ class Peeling:
 
     def _wait(self, value: int, which: int, first: int, last: int) -> None:
         own = 0 < which < len(self._intervals[value]) - 1
+        for node in self._covering(first, last):
+            self._here[node].append((value, which))
+            if own:
+                self._own.setdefault((value, node), []).append((value, which))
+
+    def _covering(self, first: int, last: int) -> Iterator[int]:
+        """Yield the nodes whose ranges make up the moments from `first` to `last`."""
         left, right = first + self._size, last + self._size + 1
         while left < right:
             if left & 1:
-                self._here[left].append((value, which))
-                if own:
-                    self._own.setdefault((value, left), []).append((value, which))
-                left += 1
+                yield left
             if right & 1:
-                right -= 1
-                self._here[right].append((value, which))
-                if own:
-                    self._own.setdefault((value, right), []).append((value, which))
-            left >>= 1
-            right >>= 1
+                yield right - 1
+            left, right = (left + 1) >> 1, right >> 1
 
     def _free(self, value: int, which: int, moment: int) -> None:
         if self._moment[value][which] < 0:
@@ -176,22 +175,11 @@ class Peeling:
         if first > last:
             return
         least, more, gone, size = self._least, self._more, self._gone, self._size
-        left, right = first + size, last + size + 1
-        while left < right:
-            if left & 1:
-                least[left] -= 1
-                gone[left] += value
-                if left < size:
-                    more[left] -= 1
-                left += 1
-            if right & 1:
-                right -= 1
-                least[right] -= 1
-                gone[right] += value
-                if right < size:
-                    more[right] -= 1
-            left >>= 1
-            right >>= 1
+        for node in self._covering(first, last):
+            least[node] -= 1
+            gone[node] += value
+            if node < size:
+                more[node] -= 1
         for node in (first + size, last + size):
             while node > 1:
                 node >>= 1

@@ -21,20 +21,10 @@ Cost: sorting, plus amortised O(log n) per find. Each moment is marked once.
 from collections.abc import Iterator, Sequence
 from functools import partial
 
-from concur.histories.history import Operation
-from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import Timeline
 from concur.histories.models.base import frozen, rank
-from concur.histories.polynomial.base import Decision
+from concur.histories.polynomial.base import Decision, Subhistory
 from concur.histories.polynomial.gather import lifetimes
-from concur.histories.polynomial.lifetimes import (
-    NO_POSITION,
-    Blocked,
-    Lifetime,
-    Lifetimes,
-    Moments,
-    explain_blocked,
-)
+from concur.histories.polynomial.lifetimes import NO_POSITION, Blocked, Lifetime, Lifetimes, Moments
 from concur.histories.polynomial.lost import Earliest, suppose_all_taken, take_in_time, unblock
 from concur.histories.polynomial.merge_order import Layer, merge_layers
 
@@ -43,18 +33,13 @@ REMOVALS = ("delete-min", "dequeue")
 PEEKS = ("find-min", "peek")
 
 
-def decide_priority_queue(
-    operations: Sequence[Operation],
-    positions: Sequence[int],
-    timeline: Timeline,
-    specification: Specification,
-) -> Decision | None:
+def decide_priority_queue(part: Subhistory) -> Decision | None:
     """Decide one priority queue.
 
     Return None if an observed value was inserted twice, or if the outcome depends on which values
     pending removals took.
     """
-    history = lifetimes(operations, positions, timeline, specification, INSERTS, REMOVALS, PEEKS)
+    history = lifetimes(part, INSERTS, REMOVALS, PEEKS)
     if not isinstance(history, Lifetimes):
         return history
     values = sorted(history.all, key=lambda lifetime: rank(frozen(lifetime.value)))
@@ -71,8 +56,7 @@ def decide_priority_queue(
         found = _moments(history, values)
         if not isinstance(found, Blocked):
             return None
-    what = "a value" if found.saw is None else "a smaller value"
-    return explain_blocked(history, found, what)
+    return history.explain(found)
 
 
 def _deadlines(history: Lifetimes, values: Sequence[Lifetime]) -> Iterator[tuple[int, int]]:
@@ -81,9 +65,7 @@ def _deadlines(history: Lifetimes, values: Sequence[Lifetime]) -> Iterator[tuple
     Such a value must be gone before any operation returns that was called after the value was
     present and that saw a larger value or an empty queue.
     """
-    gone = Earliest(history.end)
-    for position in history.empty:
-        gone.add(history.first[position], history.last[position])
+    gone = Earliest(history)
     for lifetime in reversed(values):
         if lifetime.removed_by == NO_POSITION:
             yield gone.after(lifetime.present_from), lifetime.number

@@ -39,35 +39,19 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from functools import partial
 from heapq import heappop, heappush, merge
+from itertools import accumulate
 
 from concur.histories.explain import describe, phrase
-from concur.histories.history import Operation
-from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import Timeline
-from concur.histories.polynomial.base import Decision, abridged, explain_precedence
+from concur.histories.identity import grouped
+from concur.histories.polynomial.base import Decision, Subhistory, abridged, explain_precedence
 from concur.histories.polynomial.gather import lifetimes
 from concur.histories.polynomial.lengths import with_lengths
-from concur.histories.polynomial.lifetimes import (
-    NO_POSITION,
-    Blocked,
-    Lifetime,
-    Lifetimes,
-    explain_blocked,
-)
+from concur.histories.polynomial.lifetimes import NO_POSITION, Blocked, Lifetime, Lifetimes
 from concur.histories.polynomial.lost import suppose_all_taken, take, unblock
 from concur.machines.queue import LENGTH_MAX
 
-ENQUEUES = ("enqueue",)
-DEQUEUES = ("dequeue",)
-PEEKS = ("peek",)
 
-
-def decide_queue(
-    operations: Sequence[Operation],
-    positions: Sequence[int],
-    timeline: Timeline,
-    specification: Specification,
-) -> Decision | None:
+def decide_queue(part: Subhistory) -> Decision | None:
     """Decide one queue.
 
     Return None in these cases: an observed value was enqueued twice; the queue may have been full;
@@ -75,25 +59,17 @@ def decide_queue(
     peeked at or the queue was found empty; or the returned lengths do not fit the linearization
     found.
     """
-    lengths = [position for position in positions if operations[position].f == "length"]
-    if not lengths:
-        return _decide(operations, positions, timeline, specification)
-    rest = [position for position in positions if operations[position].f != "length"]
-    decision = _decide(operations, rest, timeline, specification)
-    if decision is None:
-        return None
-    start = len(getattr(specification, "start", ()))
-    return with_lengths(decision, operations, timeline, lengths, start, ENQUEUES, DEQUEUES)
+    lengths = [p for p in part.positions if part.operations[p].f == "length"]
+    rest = [p for p in part.positions if part.operations[p].f != "length"]
+    decision = _decide(part._replace(positions=rest))
+    if decision is None or decision.anomaly or not lengths:
+        return decision
+    return with_lengths(part, decision, lengths)
 
 
-def _decide(
-    operations: Sequence[Operation],
-    positions: Sequence[int],
-    timeline: Timeline,
-    specification: Specification,
-) -> Decision | None:
+def _decide(part: Subhistory) -> Decision | None:
     """Decide a queue that has no `length` operations."""
-    history = lifetimes(operations, positions, timeline, specification, ENQUEUES, DEQUEUES, PEEKS)
+    history = lifetimes(part, inserts=("enqueue",), removals=("dequeue",), peeks=("peek",))
     if not isinstance(history, Lifetimes):
         return history
     if _length_max(history) > LENGTH_MAX:
@@ -111,7 +87,7 @@ def _decide(
         suppose_all_taken(history)
         found = history.moments_of_empty()
     if isinstance(found, Blocked):
-        return explain_blocked(history, found, "a value")
+        return history.explain(found)
     front = _Front(history, supply=False)
     return front.explain() if front.stuck else None
 
@@ -125,11 +101,7 @@ def _length_max(history: Lifetimes) -> int:
         changes[lifetime.called] += 1
         if lifetime.removed_by != NO_POSITION:
             changes[history.last[lifetime.removed_by] + 1] -= 1
-    length = most = 0
-    for change in changes:
-        length += change
-        most = max(most, length)
-    return most
+    return max(accumulate(changes))
 
 
 class _Front:
@@ -272,15 +244,12 @@ def _order(history: Lifetimes, values: Sequence[Lifetime], empty: dict[int, int]
     every enqueue and every access to the front as early as possible.
     """
     pauses = sorted({*empty.values(), history.end})
-    groups: list[list[Lifetime]] = [[] for _ in pauses]
-    for value in values:
-        groups[bisect_left(pauses, value.present_until)].append(value)
-    found_empty: dict[int, list[int]] = {pause: [] for pause in pauses}
-    for position, moment in empty.items():
-        found_empty[moment].append(position)
+    groups = grouped(values, lambda value: pauses[bisect_left(pauses, value.present_until)])
+    found_empty = grouped(empty, empty.__getitem__)
     order: list[int] = []
     start = -1
-    for pause, group in zip(pauses, groups, strict=True):
+    for pause in pauses:
+        group = groups.get(pause, [])
         back, front = [], []
         moment = start
         for number, value in enumerate(group):
@@ -298,6 +267,6 @@ def _order(history: Lifetimes, values: Sequence[Lifetime], empty: dict[int, int]
             if value.removed_by == NO_POSITION:
                 break  # this value stays, so no later value reaches the front
         order += [p for moment, _, _, p in merge(back, front) if p >= 0 and moment < history.end]
-        order += found_empty[pause]
+        order += found_empty.get(pause, ())
         start = pause
     return order

@@ -23,43 +23,33 @@ Special cases:
 from collections.abc import Sequence
 from typing import Any
 
-from concur.histories.explain import describe, phrase
+from concur.histories.explain import phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
-from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import NEVER, Timeline
+from concur.histories.linearizability.timeline import NEVER
 from concur.histories.places import cite
-from concur.histories.polynomial.base import INITIAL, READS, WRITES, Decision, explain_precedence
+from concur.histories.polynomial.base import (
+    INITIAL,
+    READS,
+    WRITES,
+    Decision,
+    Subhistory,
+    explain_precedence,
+)
+from concur.histories.polynomial.clusters import Cluster, in_turn
 from concur.histories.polynomial.overlap import overlap
 
 
-class Cluster:
-    """The write and the reads of one value, summarised by their first return and last call."""
-
-    __slots__ = ("called_last", "first_return", "last_call", "returned_first", "write")
-
-    def __init__(self, write: int, call: int, first_return: int) -> None:
-        self.write = write  # position of the write
-        self.last_call = call  # rank of the last call
-        self.called_last = write  # position of the operation that was called last
-        self.first_return = first_return  # rank of the first return
-        self.returned_first = write  # position of the operation that returned first
-
-
-def decide_register(
-    operations: Sequence[Operation],
-    positions: Sequence[int],
-    timeline: Timeline,
-    specification: Specification,
-) -> Decision | None:
+def decide_register(part: Subhistory) -> Decision | None:
     """Decide one register in O(n log n) for n positions.
 
     Return None if an operation is neither a read nor a write, if a value that is read was written
     more than once, or if a write's recorded result is a different value.
     """
+    operations, positions, timeline, specification = part
     calls, returns = timeline.calls, timeline.returns
     initial = getattr(specification, "start", None)
-    clusters = [Cluster(INITIAL, -1, -1)]
+    clusters = [Cluster(INITIAL, initial, INITIAL, INITIAL)]
     of: dict[Any, Cluster | None] = {identity(initial): clusters[0]}  # None: written twice
     reads = []
     for position in positions:
@@ -72,10 +62,12 @@ def decide_register(
         value = identity(op.value)
         if op.type == "ok" and op.result is not None and identity(op.result) != value:
             return None
-        cluster = Cluster(position, calls[position], returns[position])
+        cluster = Cluster(
+            position, op.value, position, position, calls[position], returns[position]
+        )
         clusters.append(cluster)
         of[value] = None if value in of else cluster
-    orphan = early = INITIAL
+    orphan = early = write = INITIAL
     for position in reads:
         value = identity(operations[position].result)
         if value not in of:
@@ -84,25 +76,18 @@ def decide_register(
         seen = of[value]
         if seen is None:
             return None
+        seen.reads.append(position)
         if calls[position] > seen.last_call:
             seen.last_call, seen.called_last = calls[position], position
         if returns[position] < seen.first_return:
             seen.first_return, seen.returned_first = returns[position], position
             if seen.write != INITIAL and returns[position] < calls[seen.write]:
-                early = position
+                early, write = position, seen.write
     if orphan != INITIAL:
-        text = phrase(operations[orphan].result)
-        lines = [describe(operations[orphan]), f"  but {text} was never written"]
-        return Decision(lines, [orphan])
+        return part.violation(orphan, f"but {phrase(operations[orphan].result)} was never written")
     if early != INITIAL:
-        write = of[identity(operations[early].result)]
-        assert write is not None
-        lines = [
-            describe(operations[early]),
-            "  but it returned before that value's only write was called:",
-            describe(operations[write.write]),
-        ]
-        return Decision(lines, [early, write.write])
+        text = "but it returned before that value's only write was called:"
+        return part.violation(early, text, write)
 
     def order() -> list[int]:
         """Order the clusters by the start of their zones, each write before its reads.
@@ -111,44 +96,19 @@ def decide_register(
         `a` starts earlier, whichever of the two zones are forward (forward zones do not overlap). A
         pending write that was never read is omitted.
         """
-        saw: dict[Any, list[int]] = {}
-        for position in sorted(reads, key=calls.__getitem__):
-            saw.setdefault(of[identity(operations[position].result)], []).append(position)
-        order = []
-        for cluster in sorted(clusters, key=lambda c: min(c.last_call, c.first_return)):
-            if cluster.write != INITIAL and cluster.first_return < NEVER:
-                order.append(cluster.write)
-            order += saw.get(cluster, ())
-        return order
+        happened = [cluster for cluster in clusters if cluster.first_return < NEVER]
+        return in_turn(sorted(happened, key=lambda c: min(c.last_call, c.first_return)), calls)
 
     violation = overlap(clusters)
-    return _contradiction(operations, *violation, initial) if violation else Decision(order=order)
+    return _contradiction(operations, *violation) if violation else Decision(order=order)
 
 
-def _contradiction(
-    operations: Sequence[Operation], first: Cluster, second: Cluster, initial: Any
-) -> Decision:
+def _contradiction(operations: Sequence[Operation], first: Cluster, second: Cluster) -> Decision:
     """Explain that each cluster has an operation that precedes one of the other cluster."""
-
-    def value(cluster: Cluster) -> Any:
-        return initial if cluster.write == INITIAL else operations[cluster.write].value
-
-    def before(a: Cluster, b: Cluster) -> list[str]:
-        return explain_precedence(operations, value(a), a.returned_first, value(b), b.called_last)
-
-    once = [
-        f"{phrase(value(c))} was written only once, "
-        + (
-            "as the initial value"
-            if c.write == INITIAL
-            else f"by {cite(operations[c.write].index)}"
-        )
-        for c in (first, second)
-    ]
-    core = {
-        p
-        for c in (first, second)
-        for p in (c.write, c.returned_first, c.called_last)
-        if p != INITIAL
-    }
-    return Decision([*before(first, second), *before(second, first), *once], sorted(core))
+    lines, once, core = [], [], set[int]()
+    for a, b in ((first, second), (second, first)):
+        lines += explain_precedence(operations, a.value, a.returned_first, b.value, b.called_last)
+        how = "as the initial value" if a.write < 0 else f"by {cite(operations[a.write].index)}"
+        once.append(f"{phrase(a.value)} was written only once, {how}")
+        core |= {a.write, a.returned_first, a.called_last}
+    return Decision(lines + once, sorted(core - {INITIAL}))

@@ -28,9 +28,8 @@ from concur.histories.explain import describe, phrase
 from concur.histories.history import Operation
 from concur.histories.identity import identity
 from concur.histories.linearizability.admission import unrecorded
-from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import Timeline
-from concur.histories.polynomial.base import Decision
+from concur.histories.polynomial.base import Decision, Subhistory
 from concur.histories.polynomial.set_reads import decide_growing_set
 from concur.histories.polynomial.sweep import Stuck, Swept, sweep
 
@@ -40,24 +39,20 @@ UNRECORDED_MAX = 4
 CHANGES = {"add": True, "remove": False}
 
 
-def decide_set(
-    operations: Sequence[Operation],
-    positions: Sequence[int],
-    timeline: Timeline,
-    specification: Specification,
-) -> Decision | None:
+def decide_set(part: Subhistory) -> Decision | None:
     """Decide one set in O(n log n), where n counts the positions and the elements read.
 
     Return None if an element has more than UNRECORDED_MAX adds and removes with unrecorded results,
     or if the whole set is read and does not only grow.
     """
+    operations, positions, timeline, specification = part
     start = {identity(value): True for value in getattr(specification, "start", ())}
     is_unrecorded = unrecorded(specification)
     of: dict[object, _Element] = {}
     for position in positions:
         op = operations[position]
         if op.f == "read":
-            return decide_growing_set(operations, positions, timeline, specification)
+            return decide_growing_set(part)
         if op.f not in ("add", "remove", "contains"):
             return None
         name = identity(op.value)
@@ -95,15 +90,13 @@ class _Element:
 
     def explain(self) -> Swept | Stuck:
         """Return a linearization, or the failure of the attempt that got farthest."""
-        farthest = None
+        failures = []
         for results in product((True, False), repeat=len(self.unrecorded)):
             done = self._explain(dict(zip(self.unrecorded, results, strict=True)))
             if isinstance(done, Swept):
                 return done
-            if farthest is None or done.rank > farthest.rank:
-                farthest = done
-        assert farthest is not None
-        return farthest
+            failures.append(done)
+        return max(failures, key=lambda stuck: stuck.rank)
 
     def _explain(self, results: dict[int, bool]) -> Swept | Stuck:
         """Sweep, assuming the given results for the operations whose results are unrecorded."""
@@ -139,11 +132,9 @@ class _Element:
         if self.unrecorded:
             lines.append("  is illegal, whatever these operations returned:")
             lines += ["  " + describe(operations[p]) for p in self.unrecorded]
+        state, verb = ("present", "removed") if present else ("absent", "added")
         value = phrase(op.value)
-        if present:
-            lines.append(f"  but {value} was present throughout: no operation can have removed it")
-        else:
-            lines.append(f"  but {value} was absent throughout: no operation can have added it")
+        lines.append(f"  but {value} was {state} throughout: no operation can have {verb} it")
         if stuck.cause != stuck.operation:
             lines += ["  since", "  " + describe(operations[stuck.cause])]
         return Decision(lines, [p for p in self.positions if calls[p] <= stuck.rank])

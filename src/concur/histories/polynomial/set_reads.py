@@ -24,28 +24,22 @@ from collections.abc import Sequence
 from typing import Any
 
 from concur.histories.explain import describe, phrase
-from concur.histories.history import Operation
 from concur.histories.identity import identity
 from concur.histories.linearizability.admission import unrecorded
-from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import NEVER, Timeline
-from concur.histories.polynomial.base import INITIAL, Decision, abridged
+from concur.histories.linearizability.timeline import NEVER
+from concur.histories.polynomial.base import INITIAL, Decision, Subhistory, abridged
 
 PLAIN = frozenset({int, str, bytes})
 """Types that `identity` leaves unchanged. Checking the types is faster than mapping each value."""
 
 
-def decide_growing_set(
-    operations: Sequence[Operation],
-    positions: Sequence[int],
-    timeline: Timeline,
-    specification: Specification,
-) -> Decision | None:
+def decide_growing_set(part: Subhistory) -> Decision | None:
     """Decide one set in O(n log n), where n counts the positions and the elements read.
 
     Return None if an element may have been removed or was added twice, or if a result has the wrong
     type.
     """
+    operations, positions, _, specification = part
     is_unrecorded = unrecorded(specification)
     start = getattr(specification, "start", ())
     adds: dict[Any, int] = {identity(value): INITIAL for value in start}
@@ -73,7 +67,7 @@ def decide_growing_set(
             adds[value] = position
         else:
             return None
-    return _Growing(operations, timeline, start, adds).decide(reads, found, missed)
+    return _Growing(part, start, adds).decide(reads, found, missed)
 
 
 class _Growing:
@@ -83,16 +77,10 @@ class _Growing:
     `after` is the predecessor from which it inherits that bound.
     """
 
-    def __init__(
-        self,
-        operations: Sequence[Operation],
-        timeline: Timeline,
-        start: Sequence[Any],
-        adds: dict[Any, int],
-    ) -> None:
-        self.operations = operations
+    def __init__(self, part: Subhistory, start: Sequence[Any], adds: dict[Any, int]) -> None:
+        self.operations = part.operations
         self.start = start
-        self.calls, self.returns = timeline.calls, timeline.returns
+        self.calls, self.returns = part.timeline.calls, part.timeline.returns
         self.adds = adds
         self.order: list[int] = []
         self.due: dict[int, int] = {}

@@ -34,42 +34,24 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 
 from concur.histories.explain import describe, phrase
-from concur.histories.history import Operation
-from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import Timeline
-from concur.histories.polynomial.base import SHOWN_MAX, Decision
+from concur.histories.polynomial.base import SHOWN_MAX, Decision, Subhistory
 from concur.histories.polynomial.gather import lifetimes
-from concur.histories.polynomial.lifetimes import (
-    NO_POSITION,
-    Blocked,
-    Lifetime,
-    Lifetimes,
-    explain_blocked,
-)
+from concur.histories.polynomial.lifetimes import NO_POSITION, Blocked, Lifetime, Lifetimes
 from concur.histories.polynomial.lost import Earliest, suppose_all_taken, take_in_time, unblock
 from concur.histories.polynomial.merge_order import Layer, merge_layers
 from concur.histories.polynomial.peeling import Peeling, intervals
-
-PUSHES = ("push",)
-POPS = ("pop",)
-PEEKS = ("peek",)
 
 MINIMISED_MAX = 64
 """The largest set of conflicting values that is minimised for an explanation."""
 
 
-def decide_stack(
-    operations: Sequence[Operation],
-    positions: Sequence[int],
-    timeline: Timeline,
-    specification: Specification,
-) -> Decision | None:
+def decide_stack(part: Subhistory) -> Decision | None:
     """Decide one stack.
 
     Return None if an observed value was pushed twice, or if the outcome depends on which values
     pending pops took.
     """
-    history = lifetimes(operations, positions, timeline, specification, PUSHES, POPS, PEEKS)
+    history = lifetimes(part, inserts=("push",), removals=("pop",), peeks=("peek",))
     if not isinstance(history, Lifetimes):
         return history
     layers: list[Layer] = []
@@ -97,9 +79,7 @@ def decide_stack(
         remaining = Peeling(history, history.all).remaining
         if not isinstance(empty, Blocked) and not remaining:
             return None
-    if isinstance(empty, Blocked):
-        return explain_blocked(history, empty, "a value")
-    return _explain(history, remaining)
+    return history.explain(empty) if isinstance(empty, Blocked) else _explain(history, remaining)
 
 
 def _deadlines(history: Lifetimes) -> Iterator[tuple[int, int]]:
@@ -108,9 +88,7 @@ def _deadlines(history: Lifetimes) -> Iterator[tuple[int, int]]:
     Such a value must be gone before the pop of any value that was pushed before it and popped after
     its push, and before any later empty result.
     """
-    gone = Earliest(history.end)
-    for position in history.empty:
-        gone.add(history.first[position], history.last[position])
+    gone = Earliest(history)
     below = sorted(
         (v for v in history.all if v.removed_by != NO_POSITION), key=lambda v: v.present_from
     )

@@ -38,7 +38,7 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 from heapq import heappop, heappush
 from typing import NamedTuple
 
-from concur.histories.linearizability.timeline import NEVER, Timeline
+from concur.histories.linearizability.timeline import Timeline
 
 
 class Stuck(NamedTuple):
@@ -80,18 +80,15 @@ def sweep(
     returns the first phase at or after `phase` in which the observer is legal, or which the
     update's pool can end. It returns None if there is no such phase.
     """
-    calls, returns = timeline.calls, timeline.returns
-    events = [(calls[p], p) for p in positions]
-    events += [(returns[p], ~p) for p in positions if returns[p] < NEVER]
-    events.sort()
+    returns = timeline.returns
     phase, cause = 0, -1
     called: dict[Hashable, list[tuple[int, int]]] = {}
     waiting: dict[int, list[int]] = {}  # phase -> observers that wait for it
     needs: dict[int, int] = {}  # open, unplaced operation -> required phase (-1 for an update)
     order: list[int] = []
     moments: list[int] = []
-    for rank, position in events:
-        if position >= 0:
+    for rank, position, is_return in timeline.events(positions):
+        if not is_return:
             if position in pools:
                 heappush(called.setdefault(pools[position], []), (returns[position], position))
                 needs[position] = -1
@@ -106,7 +103,6 @@ def sweep(
                 needs[position] = wanted
                 waiting.setdefault(wanted, []).append(position)
             continue
-        position = ~position
         if position not in needs:
             continue
         wanted = needs[position]

@@ -10,6 +10,7 @@ from itertools import pairwise
 from typing import Any
 
 from concur._internal.graphs import components
+from concur.histories.budget import CLOCK_STEPS, Budget, OutOfBudget
 from concur.histories.transactions.anomaly import Anomaly
 from concur.histories.transactions.dependencies import Dependencies
 from concur.histories.transactions.evidence import Evidence
@@ -18,7 +19,6 @@ from concur.histories.transactions.levels import Isolation, Level, Ordering
 from concur.histories.transactions.ordering import lost_updates, non_repeatable_reads
 from concur.histories.transactions.reads import Reads
 from concur.histories.transactions.transaction import INITIAL
-from concur.histories.weaker.budget import CLOCK_STEPS, Budget, OutOfBudget
 
 
 class Census:
@@ -52,12 +52,11 @@ class Census:
         kinds = (WW, WR, RW)[: isolation - Isolation.READ_UNCOMMITTED + 1]
         searches = [(kind, one) for one in Ordering if one <= self.level.ordering for kind in kinds]
         for done, (kind, ordering) in enumerate(searches):
-            share = budget.share(min(2, len(searches) - done))
             try:
-                self._add(self._cycles(kind, ordering, share))
+                with budget.sharing(min(2, len(searches) - done)) as share:
+                    self._add(self._cycles(kind, ordering, share))
             except OutOfBudget:
                 self.complete = False
-            budget.steps += share.steps
 
     def _add(self, anomalies: Iterable[Anomaly]) -> None:
         for anomaly in anomalies:

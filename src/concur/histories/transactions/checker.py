@@ -1,11 +1,12 @@
 """`check_transactions` and `isolation_levels`: decide isolation levels, and report the evidence."""
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 from functools import cached_property
 from typing import Any, NamedTuple
 
 from concur._internal.gc_pause import gc_paused
+from concur.histories.budget import Budget, OutOfBudget, Undecided
 from concur.histories.history import History
 from concur.histories.places import citing
 from concur.histories.transactions.anomaly import Anomaly, TransactionVerdict, Violation, anomaly_of
@@ -25,19 +26,15 @@ from concur.histories.transactions.reads import Ambiguous, DirtyReads, Reads
 from concur.histories.transactions.transaction import Transactions, show, show_key
 from concur.histories.transactions.validator import defects
 from concur.histories.verdict import Valid
-from concur.histories.weaker.budget import Budget, OutOfBudget, Undecided
 
 STEPS_MAX = 20_000_000
 """The default limit on the steps of a check."""
-POLYNOMIAL = tuple(
-    LEVELS[name]
-    for name in (
-        "strong-session-read-atomic",
-        "read-atomic",
-        "strong-session-read-committed",
-        "read-committed",
-        "causal",
-    )
+POLYNOMIAL = (
+    LEVELS["strong-session-read-atomic"],
+    LEVELS["read-atomic"],
+    LEVELS["strong-session-read-committed"],
+    LEVELS["read-committed"],
+    LEVELS["causal"],
 )
 """The levels that need no search. The first is cheap, and decides the next three if it holds."""
 
@@ -120,7 +117,7 @@ def check_transactions(
     """
     level = level_named(consistency)
     dirty = level.isolation == Isolation.READ_UNCOMMITTED
-    checker = _Checker(history, model, initial, budget_s, steps_max, dirty)
+    checker = _Checker(history, model, initial, (budget_s, steps_max), dirty)
     checker.transactions.require(level)
     if witness and not any(defects(checker.transactions, level, witness)):
         checker.algorithms.add("witness")
@@ -172,7 +169,7 @@ def isolation_levels(
     >>> verdict.strongest, verdict.weakest_violated
     (('causal',), ('snapshot-isolation',))
     """
-    checker = _Checker(history, model, initial, budget_s, steps_max)
+    checker = _Checker(history, model, initial, (budget_s, steps_max), dirty=False)
     levels = [one for one in LEVELS.values() if real_time or one.ordering < Ordering.REAL_TIME]
     levels = list(filter(checker.transactions.allows, levels))
     # Most databases provide one of these two, which decides most other levels. Then go upwards, so
@@ -180,7 +177,7 @@ def isolation_levels(
     likely = levels[-1], [one for one in levels if one.isolation == Isolation.SNAPSHOT][-1]
     for parts in (2, 1):
         for level in dict.fromkeys((*likely, *levels)):
-            with _share(checker.budget, parts) as budget:
+            with checker.budget.sharing(parts) as budget:
                 checker.decide(level, budget)
     checker.extend_violations(levels)
     checker.fall_back(levels[-1])
@@ -221,19 +218,13 @@ class _Checker:
     """
 
     def __init__(
-        self,
-        history: History,
-        model: str,
-        initial: Any,
-        budget_s: float,
-        steps_max: int,
-        dirty: bool = False,
+        self, history: History, model: str, initial: Any, limits: tuple[float, int], dirty: bool
     ) -> None:
         self.clock = Budget(0, 0)
         self.transactions = Transactions(history, model, initial)
         self.reads = (DirtyReads if dirty else Reads)(self.transactions)
         self.found = Dependencies(self.reads, committed(self.reads))
-        self.limits = budget_s, steps_max
+        self.limits = limits  # seconds and steps
         self.budget = Budget(*self.limits)
         self.algorithms: set[str] = set()
         self.outcomes: dict[Level, _Outcome] = {}
@@ -265,7 +256,7 @@ class _Checker:
             for stricter in reversed(_variants(level)):
                 untried = stricter.ordering > level.ordering and stricter not in self.outcomes
                 if untried and self.known(level).valid == "unknown":
-                    with _share(budget, 2) as share:
+                    with budget.sharing(2) as share:
                         self._attempt(stricter, share)
         self._attempt(level, budget)
 
@@ -358,7 +349,7 @@ class _Checker:
         if outcome.anomalies:
             return outcome.anomalies
         violated = next(other for other, known in self.outcomes.items() if known is outcome)
-        with _share(self.reserve, 2) as budget:
+        with self.reserve.sharing(2) as budget:
             anomalies = core(self.reads, self.found, violated, outcome.suspects, budget)
         self.outcomes[violated] = outcome._replace(anomalies=anomalies)
         return anomalies
@@ -371,7 +362,7 @@ class _Checker:
                 continue
             involved = {n for anomaly in self.evidence(violated) for n in anomaly.transactions}
             numbers = sorted(involved.intersection(self.found.numbers))
-            with _share(self.reserve, 4) as budget, suppress(OutOfBudget, Undecided):
+            with self.reserve.sharing(4) as budget, suppress(OutOfBudget, Undecided):
                 for level in undecided:
                     violation = violation_among(self.reads, numbers, level, budget)
                     if violation is not None and violation.anomalies:
@@ -420,10 +411,3 @@ def _violated(levels: list[Level], anomalies: tuple[Anomaly, ...]) -> str:
 def _variants(level: Level) -> list[Level]:
     """Return the levels that differ from `level` at most in their ordering, weakest first."""
     return [other for other in LEVELS.values() if other.isolation == level.isolation]
-
-
-@contextmanager
-def _share(budget: Budget, parts: int) -> Iterator[Budget]:
-    share = budget.share(parts)
-    yield share
-    budget.steps += share.steps

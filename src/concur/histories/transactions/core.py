@@ -7,13 +7,13 @@ subset violates a level, the whole history does.
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
+from concur.histories.budget import Budget, OutOfBudget, Undecided
 from concur.histories.transactions.anomaly import Anomaly, Violation, anomaly_of
 from concur.histories.transactions.dependencies import Dependencies
 from concur.histories.transactions.levels import Level
 from concur.histories.transactions.ordering import commit_order
 from concur.histories.transactions.reads import Reads
 from concur.histories.transactions.transaction import INITIAL
-from concur.histories.weaker.budget import Budget, OutOfBudget, Undecided
 
 
 def violation_among(

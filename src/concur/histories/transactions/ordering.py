@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any
 
+from concur.histories.budget import Budget
 from concur.histories.transactions import visibility
 from concur.histories.transactions.anomaly import Anomaly, Violation, anomaly_of
 from concur.histories.transactions.dependencies import Dependencies
@@ -14,7 +15,6 @@ from concur.histories.transactions.polygraph import Polygraph
 from concur.histories.transactions.reads import EXAMPLES_MAX
 from concur.histories.transactions.search import Search
 from concur.histories.transactions.transaction import INITIAL, show, show_key
-from concur.histories.weaker.budget import Budget
 
 ROUNDS_MAX = 30
 """The most rounds of pruning. Later rounds add few edges, which the search finds more cheaply."""

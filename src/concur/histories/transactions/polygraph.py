@@ -19,10 +19,10 @@ from typing import Any
 
 import msgspec
 
+from concur.histories.budget import Budget
 from concur.histories.transactions.dependencies import Dependencies
 from concur.histories.transactions.graph import RW, WW, Graph
 from concur.histories.transactions.transaction import INITIAL
-from concur.histories.weaker.budget import Budget
 
 PRUNED_NODES_MAX = 50_000
 """Reachability among n nodes takes n * n / 16 bytes. A larger graph goes straight to the search."""

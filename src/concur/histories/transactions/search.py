@@ -14,9 +14,9 @@ from typing import Any
 
 from concur._internal.extras import install_extra
 from concur._internal.graphs import shortest_path
+from concur.histories.budget import Budget, Undecided
 from concur.histories.transactions.anomaly import Violation
 from concur.histories.transactions.polygraph import Chain, Polygraph
-from concur.histories.weaker.budget import Budget, Undecided
 
 CONFLICTS_PER_CALL = 2_000
 """The solver returns after this many conflicts, so that the budget is checked."""

@@ -14,9 +14,9 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
+from concur.histories.budget import Budget, Undecided
 from concur.histories.transactions.dependencies import Dependencies
 from concur.histories.transactions.transaction import INITIAL
-from concur.histories.weaker.budget import Budget, Undecided
 
 CLOCK_ENTRIES_MAX = 20_000_000
 """The most entries of vector clocks that are held at once, at about 40 bytes each."""

@@ -21,13 +21,13 @@ from collections.abc import Sequence
 from typing import Any
 
 from concur.errors import BadInput
+from concur.histories.budget import NotApplicable
 from concur.histories.explain import describe, phrase
 from concur.histories.history import History, Operation
-from concur.histories.identity import identity
+from concur.histories.identity import grouped, identity
 from concur.histories.linearizability.admission import dropped
 from concur.histories.linearizability.specification import Specification
 from concur.histories.places import bad_operation
-from concur.histories.weaker.budget import NotApplicable
 
 READS = ("read", "get")
 WRITES = ("write", "put")
@@ -56,24 +56,17 @@ class Accesses:
         self.evidence = any(not dropped(op) for op in self._failed)
         initial = _initial_values(happened, machine)
         written: dict[tuple[Any, Any], list[int]] = {}
-        wanted = {
-            (identity(op.key), identity(op.result))
+        observers = (op for op in happened if op.f in READS and op.type == "ok")
+        wanted = {(identity(op.key), identity(op.result)) for op in observers}
+        self.operations = [
+            op
             for op in happened
-            if op.f in READS and op.type == "ok"
-        }
-        self.operations: list[Operation] = []
-        self.is_write: list[bool] = []
-        for op in happened:
-            if op.type == "info" and (
-                op.f in READS or (identity(op.key), identity(op.value)) not in wanted
-            ):
-                continue
-            self.operations.append(op)
-            self.is_write.append(op.f in WRITES)
+            if op.type != "info" or (op.f in WRITES and identity((op.key, op.value)) in wanted)
+        ]
+        self.is_write = [op.f in WRITES for op in self.operations]
         count = len(self.operations)
         self.process: list[int] = []
         self.key: list[int] = []
-        self.keys: list[Any] = []
         self.rank: list[int] = []
         self.processes: list[list[int]] = []  # the accesses of each process, in program order
         process_number: dict[int, int] = {}
@@ -83,8 +76,6 @@ class Accesses:
             if process == len(self.processes):
                 self.processes.append([])
             key = key_number.setdefault(identity(op.key), len(key_number))
-            if key == len(self.keys):
-                self.keys.append(op.key)
             self.processes[process].append(i)
             self.process.append(process)
             self.key.append(key)
@@ -118,12 +109,9 @@ class Accesses:
             if not self.candidates[i]:
                 op = self.operations[i]
                 lines = [self.describe(i), f"  but {phrase(op.result)} was never written"]
+                seen = identity((op.key, op.result))
                 for failed in self._failed:
-                    if (
-                        failed.f in WRITES
-                        and identity(failed.key) == identity(op.key)
-                        and identity(failed.value) == identity(op.result)
-                    ):
+                    if failed.f in WRITES and identity((failed.key, failed.value)) == seen:
                         lines[-1] += ", except by a write that failed:"
                         return [*lines, describe(failed)]
                 return lines
@@ -142,10 +130,7 @@ class Accesses:
 
     def by_key(self, positions: Sequence[int]) -> list[list[int]]:
         """Group `positions` by key."""
-        parts: dict[int, list[int]] = {}
-        for i in positions:
-            parts.setdefault(self.key[i], []).append(i)
-        return list(parts.values())
+        return list(grouped(positions, self.key.__getitem__).values())
 
 
 def _initial_values(operations: Sequence[Operation], machine: Specification) -> dict[Any, Any]:
@@ -163,7 +148,7 @@ def _initial_values(operations: Sequence[Operation], machine: Specification) -> 
                 continue
             read = command
             if op.f in WRITES:
-                read = machine.command(_read_of(op.f), op.key, None)
+                read = machine.command(READS[WRITES.index(op.f)], op.key, None)
                 if not probed:
                     _probe(machine, command, read, op)
                     probed = True
@@ -180,7 +165,3 @@ def _probe(machine: Specification, write: Any, read: Any, op: Operation) -> None
     _, value, _ = machine.completion(read, machine.apply(state, read)[1])
     if identity(value) != identity(op.value):
         raise NotApplicable(f"{op.f} of {machine.name} is not a register write")
-
-
-def _read_of(f: str) -> str:
-    return READS[WRITES.index(f)]

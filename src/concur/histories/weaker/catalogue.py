@@ -8,13 +8,16 @@ parameters. A test compares this relation with independently computed verdicts.
 
 import re
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
 
 from concur._internal.graphs import reachable
 from concur.errors import BadInput
-from concur.histories.check import linearize
+from concur.histories.budget import Budget, NotApplicable, OutOfBudget, Undecided
+from concur.histories.check import anomaly_in, linearize
 from concur.histories.history import History
 from concur.histories.linearizability.admission import admitted
 from concur.histories.linearizability.specification import Specification
@@ -23,7 +26,6 @@ from concur.histories.transactions.levels import is_level, level_named
 from concur.histories.verdict import outcomes_in
 from concur.histories.weaker import sessions
 from concur.histories.weaker.accesses import Accesses
-from concur.histories.weaker.budget import Budget, NotApplicable, OutOfBudget, Undecided
 from concur.histories.weaker.causal import causal
 from concur.histories.weaker.convergence import convergence
 from concur.histories.weaker.eventual import eventual
@@ -82,12 +84,9 @@ class Task:
         The first call may spend a third of the budget.
         """
         if self._sequential is None:
-            share = budget.share(3)
-            try:
+            self._sequential = False
+            with budget.sharing(3) as share, suppress(OutOfBudget, Undecided):
                 self._sequential = not _sequential(self, 0, share).anomaly
-            except (OutOfBudget, Undecided):
-                self._sequential = False
-            budget.steps += share.steps
         return self._sequential
 
 
@@ -135,11 +134,7 @@ class Consistency(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def _linearizable(task: Task, _: int, budget: Budget) -> Answer:
-    verdict = linearize(task.history, task.machine, budget.seconds_left, max(1, budget.steps_left))
-    budget.steps += verdict.steps
-    if verdict.valid == "unknown":
-        raise Undecided(verdict.reason.removeprefix("undecided: "))
-    return Answer(list(verdict.anomaly), verdict.algorithm)
+    return Answer(*anomaly_in(task.history, task.machine, budget))
 
 
 def _sequential(task: Task, _: int, budget: Budget) -> Answer:
@@ -151,8 +146,7 @@ def _sequential(task: Task, _: int, budget: Budget) -> Answer:
         accesses = task.accesses
     except NotApplicable:
         return Answer(sequential(task.history, task.machine, budget), "frontier")
-    anomaly = accesses.thin_air()
-    if anomaly:
+    if anomaly := accesses.thin_air():
         return Answer(anomaly, "values")
     if accesses.ambiguous or accesses.evidence:
         return Answer(sequential(task.history, task.machine, budget), "frontier")
@@ -169,18 +163,12 @@ def _searched(decide: Callable[[Accesses, Budget], list[str]], algorithm: str) -
 
     def decided(task: Task, _: int, budget: Budget) -> Answer:
         accesses = task.accesses
-        anomaly = accesses.thin_air()
-        if anomaly:
+        if anomaly := accesses.thin_air():
             return Answer(anomaly, "values")
         if not accesses.ambiguous:
             return Answer(decide(accesses, budget), algorithm)
-        quick = budget.share(QUICK_SHARE)
-        try:
+        with budget.sharing(QUICK_SHARE) as quick, suppress(OutOfBudget):
             return Answer(decide(accesses, quick), algorithm + "+sources")
-        except OutOfBudget:
-            pass
-        finally:
-            budget.steps += quick.steps
         if task.is_sequential(budget):
             return Answer([], "sequential")
         return Answer(decide(accesses, budget), algorithm + "+sources")
@@ -188,17 +176,12 @@ def _searched(decide: Callable[[Accesses, Budget], list[str]], algorithm: str) -
     return decided
 
 
-def _each_choice(
-    decide: Callable[[Accesses, list[int], Budget], list[str]],
-) -> Callable[[Accesses, Budget], list[str]]:
-    """Wrap `decide` to try every reads-from assignment until one passes."""
+def _each_choice(decide: Callable[..., list[str]]) -> Callable[[Accesses, Budget], list[str]]:
+    """Wrap `decide(accesses, sources, budget)` to try reads-from assignments until one passes."""
 
     def decided(accesses: Accesses, budget: Budget) -> list[str]:
-        def check(accesses: Accesses, sources: list[int]) -> list[str]:
-            return decide(accesses, sources, budget)
-
-        sources = accesses.fixed_sources()
-        return find_sources(accesses, sources, accesses.reads, check, budget)
+        check = partial(decide, budget=budget)
+        return find_sources(accesses, accesses.fixed_sources(), accesses.reads, check, budget)
 
     return decided
 
@@ -217,8 +200,7 @@ def _memory(accesses: Accesses, budget: Budget) -> list[str]:
 
 def _k_atomic(task: Task, k: int, budget: Budget) -> Answer:
     accesses = task.accesses
-    anomaly = accesses.thin_air()
-    if anomaly:
+    if anomaly := accesses.thin_air():
         return Answer(anomaly, "values")
     algorithm = "two-atomic" if k == 2 and not accesses.ambiguous else "search"
     return Answer(k_atomic(task.history, task.machine, accesses, k, budget), algorithm)
@@ -230,11 +212,9 @@ def _bounded_staleness(task: Task, delta_ns: int, budget: Budget) -> Answer:
 
 
 def _eventual(task: Task, settling_ns: int, budget: Budget) -> Answer:
-    accesses = task.accesses
-    anomaly = accesses.thin_air()
-    if anomaly:
+    if anomaly := task.accesses.thin_air():
         return Answer(anomaly, "values")
-    anomaly, settled = eventual(accesses, settling_ns)
+    anomaly, settled = eventual(task.accesses, settling_ns)
     note = "" if settled else "no read began after the last write had settled"
     return Answer(anomaly, "convergence", note)
 
@@ -280,7 +260,7 @@ _WEAKEST_FIRST = (
         "it with monotonic-reads)",
         broken="writes form a cycle, in which each follows a read of the previous one",
         implies=("monotonic-writes",),
-        decide=_searched(sessions.writes_follow_reads, "sessions"),
+        decide=_searched(_each_choice(sessions.writes_follow_reads), "sessions"),
     ),
     Consistency(
         name="pram",

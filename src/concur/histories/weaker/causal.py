@@ -22,8 +22,8 @@ Caveats: causality crosses keys, so keys cannot be checked separately. Real time
 
 from collections.abc import Sequence
 
+from concur.histories.budget import Budget
 from concur.histories.weaker.accesses import INITIAL, UNKNOWN, Accesses
-from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.order import Order
 
 
@@ -48,20 +48,12 @@ def causal_order(
             if write == source:
                 continue
             if source == INITIAL:
-                lines = [
-                    "A read returned the initial value, but a write causally precedes it "
-                    "(WriteCOInitRead):",
-                    *order.chain(write, read),
-                ]
-                return order, lines
+                text = "A read returned the initial value, but a write causally precedes it"
+                return order, [f"{text} (WriteCOInitRead):", *order.chain(write, read)]
             if order.before(source, write):
-                lines = [
+                return order, [
                     f"{accesses.value(source)} was read, but it had been causally overwritten by "
                     f"{accesses.value(write)} (WriteCORead).",
-                    f"First {accesses.value(source)}, then {accesses.value(write)}:",
-                    *order.chain(source, write),
-                    "then the read:",
-                    *order.chain(write, read),
+                    *order.overwritten(source, write, read),
                 ]
-                return order, lines
     return order, []

@@ -3,13 +3,13 @@
 from msgspec.structs import replace
 
 from concur.errors import BadInput
+from concur.histories.budget import Budget, NotApplicable, OutOfBudget, Undecided
 from concur.histories.history import History
 from concur.histories.linearizability.specification import Specification
 from concur.histories.models.nondeterministic import StepFailed, TooManyStates
 from concur.histories.places import citing
 from concur.histories.verdict import NOT_USED, Valid, Verdict
 from concur.histories.weaker.accesses import READS, WRITES
-from concur.histories.weaker.budget import Budget, NotApplicable, OutOfBudget, Undecided
 from concur.histories.weaker.catalogue import Model, Task, parse
 
 STEPS_MAX = 20_000_000

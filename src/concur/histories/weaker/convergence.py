@@ -17,9 +17,9 @@ writes in opposite orders.
 
 from collections.abc import Sequence
 
+from concur.histories.budget import Budget
 from concur.histories.places import cite
 from concur.histories.weaker.accesses import Accesses
-from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.causal import causal_order
 
 

@@ -17,12 +17,12 @@ A pending operation is the last of its process, and may be performed at any time
 from collections.abc import Iterator, Sequence
 from typing import Any, Protocol
 
-from concur.histories.history import Operation
-from concur.histories.identity import identity
-from concur.histories.linearizability.admission import agrees, separate
+from concur.histories.budget import Budget, OutOfBudget
+from concur.histories.linearizability.admission import agrees
+from concur.histories.linearizability.product import Product
+from concur.histories.linearizability.relevant import Relevant
 from concur.histories.linearizability.specification import Specification
 from concur.histories.weaker.accesses import INITIAL, Accesses
-from concur.histories.weaker.budget import Budget, OutOfBudget
 from concur.histories.weaker.order import Order
 
 TRIED_MAX = 5_000_000
@@ -93,22 +93,15 @@ def advance(
             following[p] += 1
             yield following, settle(following, after)
 
-    def finished(position: list[int]) -> bool:
-        return all(done >= need for done, need in zip(position, needed, strict=True))
-
-    start = [0] * len(chains)
-    state = settle(start, rules.initial())
-    if finished(start):
-        return None
-    best = start
-    stack = [successors(start, state)]
+    best = start = [0] * len(chains)
+    stack: list[Iterator[tuple[list[int], Any]]] = [iter([(start, settle(start, rules.initial()))])]
     while stack:
         step = next(stack[-1], None)
         if step is None:
             stack.pop()
             continue
         position, state = step
-        if finished(position):
+        if all(done >= need for done, need in zip(position, needed, strict=True)):
             return None
         name = tuple(position), rules.memo(state)
         if name in tried:
@@ -166,12 +159,7 @@ class Registers:
             return None
         if any(position[p] < rank for p, rank in self.order.clocks[i].items()):
             return None
-        left = self.reads_of.get(i, 0)
-        if not left:
-            return state
-        after = state.copy()
-        after[key] = i, left
-        return after
+        return state | {key: (i, self.reads_of[i])} if i in self.reads_of else state
 
     def memo(self, state: dict[int, tuple[int, int]]) -> Any:
         return tuple(sorted((key, current) for key, (current, _) in state.items()))
@@ -186,42 +174,29 @@ class Registers:
 class Machines:
     """The rules for an arbitrary machine, which supplies the states and the outcomes."""
 
-    def __init__(self, operations: Sequence[Operation], machine: Specification) -> None:
-        self.operations = operations
-        self.machine = machine
-        self.commands = [machine.command(op.f, op.key, op.value) for op in operations]
-        several = separate(machine, operations, self.commands)
-        self.names = [identity(op.key) if several else None for op in operations]
+    def __init__(self, relevant: Relevant, machine: Specification) -> None:
+        self.operations = operations = relevant.operations
+        self.machine = Product(machine, operations) if relevant.several else machine
+        self.commands = [self.machine.command(op.f, op.key, op.value) for op in operations]
 
-    def initial(self) -> tuple[tuple[Any, Any], ...]:
-        names = dict.fromkeys(self.names)
-        return tuple((name, self.machine.initial()) for name in names)
+    def initial(self) -> tuple[Any]:
+        """Return the machine's state in a tuple, since the state itself may be None."""
+        return (self.machine.initial(),)
 
-    def observe(self, state: tuple[tuple[Any, Any], ...], i: int) -> Any | None:
-        op = self.operations[i]
-        if not self.machine.read_only(self.commands[i]) and op.type != "fail":
-            return None
-        return self._apply(state, i)
+    def observe(self, state: tuple[Any], i: int) -> Any | None:
+        observes = self.machine.read_only(self.commands[i]) or self.operations[i].type == "fail"
+        return self.change(state, i, ()) if observes else None
 
-    def change(
-        self, state: tuple[tuple[Any, Any], ...], i: int, position: Sequence[int]
-    ) -> Any | None:
-        return self._apply(state, i)
-
-    def _apply(self, state: tuple[tuple[Any, Any], ...], i: int) -> Any | None:
+    def change(self, state: tuple[Any], i: int, position: Sequence[int]) -> Any | None:
         op, machine, command = self.operations[i], self.machine, self.commands[i]
-        name = self.names[i]
-        slot = next(slot for slot, (known, _) in enumerate(state) if known == name)
         try:
-            after, result = machine.apply(state[slot][1], command)
+            after, result = machine.apply(state[0], command)
         except Exception:
             return None  # the machine rejects the command, but the history records no rejection
-        if op.type != "info" and not agrees(machine, command, op, result):
-            return None
-        return (*state[:slot], (name, after), *state[slot + 1 :])
+        return (after,) if op.type == "info" or agrees(machine, command, op, result) else None
 
-    def memo(self, state: tuple[tuple[Any, Any], ...]) -> Any:
-        return tuple(self.machine.snapshot(part) for _, part in state)
+    def memo(self, state: tuple[Any]) -> Any:
+        return self.machine.snapshot(state[0])
 
     def preference(self, i: int) -> int:
         return self.operations[i].call_ns

@@ -16,16 +16,20 @@ Algorithm:
   k > 2.
 """
 
+from bisect import bisect_left
+from contextlib import suppress
 from typing import Any, NamedTuple
 
-from concur.histories.check import linearize
-from concur.histories.history import History
+from msgspec.structs import replace
+
+from concur.histories.budget import Budget, Undecided
+from concur.histories.check import anomaly_in
+from concur.histories.history import Event, History, filled
 from concur.histories.identity import identity
 from concur.histories.linearizability.specification import Specification
 from concur.histories.linearizability.timeline import loose, strict
 from concur.histories.opaque import FileHistory
 from concur.histories.weaker.accesses import INITIAL, READS, Accesses
-from concur.histories.weaker.budget import Budget, Undecided
 from concur.histories.weaker.two_atomic import two_atomic
 
 K_MAX = 64
@@ -35,24 +39,19 @@ def k_atomic(
     history: History, machine: Specification, accesses: Accesses, k: int, budget: Budget
 ) -> list[str]:
     """Return the lines that explain a violation of k-atomicity, or []."""
-    verdict = linearize(history, machine, budget.seconds_left, max(1, budget.steps_left))
-    budget.steps += verdict.steps
-    if verdict.valid is True:
-        return []
-    if k == 1 and verdict.valid is False:
-        return list(verdict.anomaly)
     if k == 1:
-        raise Undecided(verdict.reason)
-    anomaly = _certainly_too_old(accesses, k)
-    if anomaly:
+        return anomaly_in(history, machine, budget)[0]
+    with suppress(Undecided):
+        if not anomaly_in(history, machine, budget)[0]:
+            return []
+    if anomaly := _certainly_too_old(accesses, k):
         return anomaly
     if k == 2 and not accesses.ambiguous:
         timeline = strict(accesses.operations)
         anomaly = two_atomic(accesses, timeline, budget)
         if not anomaly or not timeline.entangled:
             return anomaly
-        anomaly = two_atomic(accesses, loose(accesses.operations), budget)
-        if anomaly:
+        if anomaly := two_atomic(accesses, loose(accesses.operations), budget):
             return anomaly
     return _search(history, accesses, k, budget)
 
@@ -65,12 +64,9 @@ def _certainly_too_old(accesses: Accesses, k: int) -> list[str]:
         # Among the writes that returned before a read, look for k that began after its source
         # returned. Examining only the last 4k is cheap and misses few cases.
         writes = sorted((i for i in positions if accesses.is_write[i]), key=returns.__getitem__)
-        ended = [returns[i] for i in writes]
-        at = 0
         reads = [i for i in positions if len(accesses.candidates[i]) == 1]
         for read in sorted(reads, key=calls.__getitem__):
-            while at < len(writes) and ended[at] < calls[read]:
-                at += 1
+            at = bisect_left(writes, calls[read], key=returns.__getitem__)
             source = accesses.candidates[read][0]
             end = -1 if source == INITIAL else returns[source]
             later = [w for w in writes[max(0, at - 4 * k) : at] if calls[w] > end]
@@ -89,45 +85,27 @@ def _search(history: History, accesses: Accesses, k: int, budget: Budget) -> lis
     for read in accesses.reads:
         if INITIAL in accesses.candidates[read]:
             initial = accesses.operations[read].result
-    machine = LastValues(k, initial)
-    verdict = linearize(
-        _as_queries(history), machine, budget.seconds_left, max(1, budget.steps_left)
-    )
-    budget.steps += verdict.steps
-    if verdict.valid == "unknown":
-        raise Undecided(verdict.reason.removeprefix("undecided: "))
-    return list(verdict.anomaly)
+    return anomaly_in(_as_queries(history), LastValues(k, initial), budget)[0]
 
 
 def _as_queries(history: History) -> History:
     """Rewrite each read as a query "is this value among the latest?" that returns True."""
     results = {op.index: op.result for op in history.operations() if op.type == "ok"}
-    queries = FileHistory("remembering register")
-    handles: dict[int, int] = {}
-    for event in history.events():
-        reads = event.f in READS
-        if event.type == "invoke":
-            value = results.get(event.index) if reads else event.value
-            f = "read" if reads else "write"
-            handles[event.process] = queries.invoke(event.process, f, event.key, value, event.time)
-        else:
-            result = True if reads else None
-            queries.complete(
-                handles[event.process], event.type, result, event.time, event.error and "refused"
-            )
-    return queries
+
+    def rewritten(event: Event) -> Event:
+        invokes, error = event.type == "invoke", event.error and "refused"
+        if event.f in READS:
+            value = results.get(event.index) if invokes else True
+            return replace(event, f="read", value=value, error=error)
+        return replace(event, f="write", value=event.value if invokes else None, error=error)
+
+    return filled(FileHistory("remembering register"), map(rewritten, history.events()))
 
 
-class Query(NamedTuple):
-    """Query whether `value` is among the register's latest values."""
+class Access(NamedTuple):
+    """A "write" of `value`, or a "read" that asks whether it is among the latest values."""
 
-    register: Any
-    value: Any
-
-
-class Put(NamedTuple):
-    """Make `value` the register's latest value."""
-
+    f: str
     register: Any
     value: Any
 
@@ -147,30 +125,27 @@ class LastValues:
     def initial(self) -> Latest:
         return ()
 
-    def apply(self, state: Latest, command: Query | Put, /) -> tuple[Latest, bool | None]:
+    def apply(self, state: Latest, command: Access, /) -> tuple[Latest, bool | None]:
         registers = dict(state)
         values = registers.get(command.register, (self.first,))
-        if isinstance(command, Query):
+        if command.f == "read":
             return state, command.value in values
         registers[command.register] = (*values, command.value)[-self.k :]
         return tuple(sorted(registers.items(), key=repr)), None
 
-    def read_only(self, command: Query | Put, /) -> bool:
-        return isinstance(command, Query)
+    def read_only(self, command: Access, /) -> bool:
+        return command.f == "read"
 
-    def key(self, command: Query | Put, /) -> Any:
+    def key(self, command: Access, /) -> Any:
         return (command.register,)
 
-    def command(self, f: str, key: Any, value: Any, /) -> Query | Put:
-        made = Query if f == "read" else Put
-        return made(identity(key), identity(value))
+    def command(self, f: str, key: Any, value: Any, /) -> Access:
+        return Access(f, identity(key), identity(value))
 
-    def event(self, command: Query | Put, /) -> tuple[str, Any, Any]:
-        return "read" if isinstance(command, Query) else "write", command.register, command.value
+    def event(self, command: Access, /) -> tuple[str, Any, Any]:
+        return command
 
-    def completion(
-        self, command: Query | Put, result: bool | None, /
-    ) -> tuple[str, bool | None, str | None]:
+    def completion(self, command: Access, result: Any, /) -> tuple[str, Any, str | None]:
         return "ok", result, None
 
     def snapshot(self, state: Latest, /) -> bytes:

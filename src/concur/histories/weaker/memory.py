@@ -18,8 +18,8 @@ only if none passes CC either; otherwise the verdict is "unknown".
 
 from collections.abc import Sequence
 
+from concur.histories.budget import Budget
 from concur.histories.weaker.accesses import Accesses
-from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.causal import causal_order
 from concur.histories.weaker.views import view
 

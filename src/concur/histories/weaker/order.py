@@ -20,8 +20,8 @@ from copy import copy
 from itertools import pairwise
 
 from concur._internal.graphs import Cycle, shortest_path, topological_order
+from concur.histories.budget import Budget
 from concur.histories.weaker.accesses import UNKNOWN, Accesses
-from concur.histories.weaker.budget import Budget
 
 Clock = dict[int, int]
 
@@ -39,11 +39,7 @@ class Order:
     """
 
     def __init__(
-        self,
-        accesses: Accesses,
-        sources: Sequence[int],
-        budget: Budget,
-        writes_only: bool = False,
+        self, accesses: Accesses, sources: Sequence[int], budget: Budget, writes_only: bool = False
     ) -> None:
         self.accesses = accesses
         self.sources = [UNKNOWN] * len(accesses) if writes_only else sources
@@ -220,6 +216,11 @@ class Order:
             earlier = self.previous[earlier]
         looked[process] = max(looked.get(process, 0), rank - 1)
         return found
+
+    def overwritten(self, source: int, write: int, read: int) -> list[str]:
+        """Explain why `write` lies between `source` and the `read` that saw it."""
+        first = f"First {self.accesses.value(source)}, then {self.accesses.value(write)}:"
+        return [first, *self.chain(source, write), "then the read:", *self.chain(write, read)]
 
     def path(self, path: Sequence[int]) -> list[str]:
         """Format each access of `path`, with the reason for each edge in between."""

@@ -17,8 +17,8 @@ one arbitration order for all processes, which is stronger.
 
 from functools import partial
 
+from concur.histories.budget import Budget
 from concur.histories.weaker.accesses import Accesses
-from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.order import Order
 from concur.histories.weaker.sources import find_sources
 from concur.histories.weaker.views import view

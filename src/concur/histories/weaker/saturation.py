@@ -14,9 +14,9 @@ Enea and Erradi use the same two stages ("Gradual consistency checking", CAV 201
 
 from collections.abc import Sequence
 
+from concur.histories.budget import Budget
 from concur.histories.places import cite
 from concur.histories.weaker.accesses import INITIAL, UNKNOWN, Accesses
-from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.order import Order
 
 

@@ -16,13 +16,13 @@ may lag arbitrarily far behind.
 
 from collections.abc import Sequence
 
+from concur.histories.budget import Budget
 from concur.histories.explain import describe
 from concur.histories.history import History, Operation
-from concur.histories.linearizability.admission import dropped
-from concur.histories.linearizability.relevant import command_of
+from concur.histories.identity import grouped
+from concur.histories.linearizability.relevant import Relevant
 from concur.histories.linearizability.specification import Specification
 from concur.histories.weaker.accesses import Accesses
-from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.frontier import Machines, Registers, advance
 from concur.histories.weaker.saturation import saturate
 
@@ -40,19 +40,11 @@ def sequential_registers(accesses: Accesses, budget: Budget) -> list[str]:
 
 def sequential(history: History, machine: Specification, budget: Budget) -> list[str]:
     """Check any machine by search. Return the anomaly, or [] if the model holds."""
-    operations = []
-    for op in history.operations():
-        if dropped(op):
-            continue
-        command = command_of(machine, op)
-        if op.type != "info" or not machine.read_only(command):
-            operations.append(op)
-    chains: dict[int, list[int]] = {}
-    for i, op in enumerate(operations):
-        chains.setdefault(op.process, []).append(i)
+    relevant = Relevant(history.operations(), machine)
+    operations = relevant.operations
+    processes = list(grouped(range(len(operations)), lambda i: operations[i].process).values())
     optional = [op.type == "info" for op in operations]
-    processes = list(chains.values())
-    stuck = advance(processes, optional, Machines(operations, machine), budget)
+    stuck = advance(processes, optional, Machines(relevant, machine), budget)
     return [] if stuck is None else _explain(operations, processes, stuck)
 
 

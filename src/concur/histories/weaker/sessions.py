@@ -45,8 +45,8 @@ from collections.abc import Callable
 from functools import partial
 
 from concur._internal.graphs import Cycle, topological_order
+from concur.histories.budget import Budget
 from concur.histories.weaker.accesses import INITIAL, UNKNOWN, Accesses
-from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.sources import find_sources
 
 Check = Callable[[list[int], Accesses, list[int]], list[str]]
@@ -59,16 +59,6 @@ def monotonic_reads(accesses: Accesses, budget: Budget) -> list[str]:
 
 def read_your_writes(accesses: Accesses, budget: Budget) -> list[str]:
     return _each_session(accesses, _missed_own_write, budget)
-
-
-def writes_follow_reads(accesses: Accesses, budget: Budget) -> list[str]:
-    sources = accesses.fixed_sources()
-
-    def check(accesses: Accesses, sources: list[int]) -> list[str]:
-        budget.spend(len(accesses))
-        return _write_cycle(accesses, sources)
-
-    return find_sources(accesses, sources, accesses.reads, check, budget)
 
 
 def _each_session(accesses: Accesses, check: Check, budget: Budget) -> list[str]:
@@ -88,10 +78,8 @@ def _reappearance(positions: list[int], accesses: Accesses, sources: list[int]) 
     first: dict[int, int] = {}  # source -> the first read of it
     last = -1  # the last read with a known source
     for read in positions:
-        if accesses.is_write[read]:
-            continue
         source = sources[read]
-        if source == UNKNOWN:
+        if source == UNKNOWN:  # as for every write
             continue
         if last >= 0 and source != sources[last] and (source in first or source == INITIAL):
             shown = [first[source], last, read] if source in first else [last, read]
@@ -140,8 +128,9 @@ def _missed_own_write(positions: list[int], accesses: Accesses, sources: list[in
     return []
 
 
-def _write_cycle(accesses: Accesses, sources: list[int]) -> list[str]:
+def writes_follow_reads(accesses: Accesses, sources: list[int], budget: Budget) -> list[str]:
     """Find a cycle of writes, each made after its process had read the previous one."""
+    budget.spend(len(accesses))
     before: dict[int, list[int]] = {}
     for chain in accesses.processes:
         last = -1  # the last read with a known source

@@ -13,8 +13,8 @@ correct most of the time. The first complete assignment therefore usually decide
 
 from collections.abc import Callable, Sequence
 
+from concur.histories.budget import Budget
 from concur.histories.weaker.accesses import INITIAL, UNKNOWN, Accesses
-from concur.histories.weaker.budget import Budget
 
 Check = Callable[[Accesses, list[int]], list[str]]
 """Takes the accesses and each read's source, and returns the anomaly. Ignores UNKNOWN sources."""

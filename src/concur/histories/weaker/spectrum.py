@@ -10,11 +10,11 @@ from typing import Literal
 
 import msgspec
 
+from concur.histories.budget import Budget, NotApplicable
 from concur.histories.history import History
 from concur.histories.linearizability.specification import Specification
 from concur.histories.places import citing
 from concur.histories.verdict import Verdict, succeeded_in, thin_evidence
-from concur.histories.weaker.budget import Budget, NotApplicable
 from concur.histories.weaker.catalogue import CONSISTENCIES, Model, Task, implies, parse
 from concur.histories.weaker.checker import NOT_APPLICABLE, STEPS_MAX, check_model
 
@@ -115,13 +115,8 @@ class Spectrum(msgspec.Struct, frozen=True, kw_only=True):
         broken = self.first_broken
         if broken is not None and broken.verdict is not None:
             lines += ["", f"{broken.consistency} is broken:", *broken.verdict.anomaly]
-        return "\n".join(
-            [
-                *lines,
-                *self.caveat,
-                f"{self.completed:,} of {self.operations:,} operations succeeded",
-            ]
-        )
+        basis = f"{self.completed:,} of {self.operations:,} operations succeeded"
+        return "\n".join([*lines, *self.caveat, basis])
 
 
 @citing
@@ -204,12 +199,8 @@ def _place(model: Model, verdict: Verdict) -> Placement:
         status = "holds" if verdict.valid else "broken"
     elif verdict.reason.startswith(NOT_APPLICABLE):
         status = "not applicable"
-    return Placement(
-        consistency=model.name,
-        status=status,
-        reason=verdict.reason.removeprefix(NOT_APPLICABLE),
-        verdict=verdict,
-    )
+    reason = verdict.reason.removeprefix(NOT_APPLICABLE)
+    return Placement(consistency=model.name, status=status, reason=reason, verdict=verdict)
 
 
 def _propagate(model: Model, valid: bool, models: list[Model], found: dict[str, Placement]) -> None:

@@ -19,18 +19,17 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from concur.histories.check import linearize
+from concur.histories.budget import Budget, Undecided
+from concur.histories.check import anomaly_in
 from concur.histories.explain import describe
 from concur.histories.history import History, Operation
 from concur.histories.identity import holds_bool
 from concur.histories.linearizability.admission import Admitted, dropped
 from concur.histories.linearizability.relevant import command_of
-from concur.histories.linearizability.search import OutOfBudget as SearchOutOfBudget
 from concur.histories.linearizability.search import Search
 from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import NEVER, Timeline, loose, strict
-from concur.histories.verdict import Verdict
-from concur.histories.weaker.budget import Budget, OutOfBudget, Undecided
+from concur.histories.linearizability.timeline import loose, strict
+from concur.histories.polynomial.base import Subhistory
 
 
 class Moved(Admitted):
@@ -54,94 +53,60 @@ def bounded_staleness(
 ) -> list[str]:
     """Return the lines that explain a violation, or [] if no read is staler than `delta_ns`."""
     operations = [op for op in history.operations() if not dropped(op)]
-    reads = [machine.read_only(command_of(machine, op)) for op in operations]
-    timeline = strict(operations)
-    verdict, lines = _check(operations, reads, timeline, delta_ns, machine, budget)
-    if verdict.valid is False and timeline.entangled:
-        timeline = loose(operations)
-        verdict, lines = _check(operations, reads, timeline, delta_ns, machine, budget)
-        if verdict.valid is True:
-            return _whole(operations, reads, timeline, delta_ns, machine, budget)
-    if verdict.valid == "unknown":
-        raise Undecided(verdict.reason.removeprefix("undecided: "))
-    if verdict.valid is True:
-        return []
-    return [f"Even if every read had begun {duration(delta_ns)} earlier:", *lines]
+    shifts = [delta_ns * machine.read_only(command_of(machine, op)) for op in operations]
+    part = Subhistory(operations, range(len(operations)), strict(operations), machine)
+    lines = _check(part, shifts, budget)
+    if lines and part.timeline.entangled:
+        part = part._replace(timeline=loose(operations))
+        lines = _check(part, shifts, budget)
+        if not lines:
+            return _whole(part, shifts, budget)
+    return [f"Even if every read had begun {duration(delta_ns)} earlier:", *lines] if lines else []
 
 
-def _events(
-    operations: Sequence[Operation], reads: Sequence[bool], timeline: Timeline, delta_ns: int
-) -> list[tuple[int, int, int]]:
-    """Return the sorted events as (time, 1 if a return, operation), with times refined by rank."""
-    scale = 2 * len(operations) + 1
-    events: list[tuple[int, int, int]] = []
-    for i, op in enumerate(operations):
-        call = op.call_ns * scale + timeline.calls[i]
-        if reads[i] and delta_ns:
-            call = (op.call_ns - delta_ns) * scale  # before every other event of that instant
-        events.append((call, 0, i))
-        if op.return_ns is not None:
-            events.append((op.return_ns * scale + timeline.returns[i], 1, i))
-    events.sort()
-    return events
+def _moved(part: Subhistory, shifts: Sequence[int]) -> list[Operation]:
+    """Return the operations with times refined by rank, each with its position as its process."""
+    calls, returns = part.timeline.calls, part.timeline.returns
+    scale = 2 * len(shifts) + 1
+    moved = []
+    for i, op in enumerate(part.operations):
+        # A moved call precedes every other event of its instant.
+        call = (op.call_ns - shifts[i]) * scale + (0 if shifts[i] else calls[i])
+        end = None if op.return_ns is None else op.return_ns * scale + returns[i]
+        moved.append(replace(op, process=i, call_ns=call, return_ns=end))
+    return moved
 
 
-def _check(
-    operations: Sequence[Operation],
-    reads: Sequence[bool],
-    timeline: Timeline,
-    delta_ns: int,
-    machine: Specification,
-    budget: Budget,
-) -> tuple[Verdict, list[str]]:
-    """Check the moved operations. Return the verdict, and its anomaly with the original times."""
-    calls, returns = dict[int, int](), dict[int, int]()
-    for time, ends, i in _events(operations, reads, timeline, delta_ns):
-        (returns if ends else calls)[i] = time
-    moved = {
-        i: replace(operations[i], process=i, call_ns=call, return_ns=returns.get(i))
-        for i, call in calls.items()
-    }
-    history = Moved(machine.name, list(moved.values()))
-    verdict = linearize(history, machine, budget.seconds_left, max(1, budget.steps_left))
-    budget.steps += verdict.steps
-    if not verdict.anomaly:
-        return verdict, []
-    original = {describe(op): describe(operations[i]) for i, op in moved.items()}
+def _check(part: Subhistory, shifts: Sequence[int], budget: Budget) -> list[str]:
+    """Check the moved operations, and return their anomaly with the original times."""
+    moved = sorted(_moved(part, shifts), key=lambda op: op.call_ns)
+    anomaly, _ = anomaly_in(Moved(part.specification.name, moved), part.specification, budget)
+    original = {describe(op): part.describe(op.process) for op in moved} if anomaly else {}
     lines = []
-    for line in verdict.anomaly:
+    for line in anomaly:
         text = line.lstrip()
         lines.append(line.removesuffix(text) + original.get(text, text))
-    return verdict, lines
+    return lines
 
 
-def _whole(
-    operations: Sequence[Operation],
-    reads: Sequence[bool],
-    timeline: Timeline,
-    delta_ns: int,
-    machine: Specification,
-    budget: Budget,
-) -> list[str]:
+def _whole(part: Subhistory, shifts: Sequence[int], budget: Budget) -> list[str]:
     """Search all keys at once, with the exact order at entangled instants."""
-    kept = [i for i, op in enumerate(operations) if op.type != "info" or not reads[i]]
+    operations, positions, timeline, machine = part
     commands = [machine.command(op.f, op.key, op.value) for op in operations]
+    kept = [
+        i for i in positions if operations[i].type != "info" or not machine.read_only(commands[i])
+    ]
     if any(machine.key(commands[i]) is None and operations[i].key is not None for i in kept):
         raise Undecided("several processes return and call at equal times")
-    calls, returns = [0] * len(operations), [NEVER] * len(operations)
-    for rank, (_, ends, i) in enumerate(_events(operations, reads, timeline, delta_ns)):
-        (returns if ends else calls)[i] = rank
-    before = {i: a for i, a in timeline.before.items() if not (reads[i] and delta_ns)}
+    before = {i: a for i, a in timeline.before.items() if not shifts[i]}
     if any(a in timeline.before and a not in before for a in before.values()):
         # Within one instant, a moved read has both a predecessor and a successor in its process.
         raise Undecided("several processes return and call at equal times")
     has_bools = any(holds_bool(op.value) or holds_bool(op.result) for op in operations)
-    exact = Timeline(calls, returns, before, True)
-    search = Search(machine, operations, kept, commands, exact, has_bools)
+    exact = loose(_moved(part, shifts))._replace(before=before, entangled=True)
+    search = Search(Subhistory(operations, kept, exact, machine), commands, has_bools)
     try:
         return list(search.run(max(1, budget.steps_left), budget.deadline).anomaly)
-    except SearchOutOfBudget as out:
-        raise OutOfBudget(str(out)) from None
     finally:
         budget.steps += search.steps
 

@@ -21,9 +21,10 @@ operation that precedes it in the order.
 
 from collections.abc import Sequence
 
+from concur.histories.budget import Budget
+from concur.histories.identity import grouped
 from concur.histories.linearizability.timeline import Timeline
 from concur.histories.weaker.accesses import INITIAL, Accesses
-from concur.histories.weaker.budget import Budget
 
 INVERTED = "the reads force the first of these writes after the second, against real time"
 TWO_PREDECESSORS = "two writes are read after a third ended, so both must directly precede it"
@@ -56,9 +57,8 @@ class _Register:
         self.ends[INITIAL] = -0.5
         self.source = {i: accesses.candidates[i][0] for i in positions if not accesses.is_write[i]}
         self.early = INITIAL
-        self.reads_of: dict[int, list[int]] = {}
+        self.reads_of = grouped(self.source, self.source.__getitem__)
         for read, write in self.source.items():
-            self.reads_of.setdefault(write, []).append(read)
             if write != INITIAL and returns[read] < calls[write]:
                 self.early = read
             # Ranks are distinct integers, so half a rank earlier means "just before".
@@ -129,12 +129,10 @@ class _Register:
                     continue
                 self.budget.spend()
                 source = self.source[read]
-                if source == write:
-                    pass
-                elif forced is None:
+                if source != write:
+                    if forced is not None and source != forced:
+                        return taken, (TWO_PREDECESSORS, [forced, source, read])
                     forced = source
-                elif source != forced:
-                    return taken, (TWO_PREDECESSORS, [forced, source, read])
                 self._take(read, taken)
             for read in self.reads_of.get(write, ()):
                 if read not in self.gone:

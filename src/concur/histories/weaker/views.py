@@ -18,9 +18,9 @@ that were unordered.
 from collections import deque
 from collections.abc import Sequence
 
+from concur.histories.budget import Budget
 from concur.histories.places import cite
 from concur.histories.weaker.accesses import INITIAL, UNKNOWN
-from concur.histories.weaker.budget import Budget
 from concur.histories.weaker.order import Order
 
 
@@ -51,10 +51,7 @@ def view(order: Order, reads: Sequence[int], budget: Budget) -> list[str]:
                 return [
                     f"This process read {accesses.value(source)} although, in any order that "
                     f"explains its reads, {accesses.value(write)} had overwritten it (CyclicHB).",
-                    f"First {accesses.value(source)}, then {accesses.value(write)}:",
-                    *order.chain(source, write),
-                    "then the read:",
-                    *order.chain(write, read),
+                    *order.overwritten(source, write, read),
                 ]
             event = accesses.operations[read].index
             why = f"{cite(event)} came later and saw {accesses.value(source)}"

@@ -1,5 +1,7 @@
 """Limit a checker's work by wall-clock time and by steps, which are machine-independent."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from time import perf_counter
 
 CLOCK_STEPS = 256
@@ -42,6 +44,15 @@ class Budget:
     def share(self, parts: int) -> "Budget":
         """Return a budget with 1/`parts` of what is left. The caller must add its steps back."""
         return Budget(self.seconds_left / parts, self.steps_left // parts)
+
+    @contextmanager
+    def sharing(self, parts: int) -> Iterator["Budget"]:
+        """Give the block a `share`, and charge its steps to this budget."""
+        share = self.share(parts)
+        try:
+            yield share
+        finally:
+            self.steps += share.steps
 
     @property
     def seconds_left(self) -> float:
