@@ -87,6 +87,13 @@ class Meter:
     def seconds(self) -> float:
         return perf_counter() - self.begin
 
+    def left(self, share: float = 1.0) -> Budget:
+        """Return the budget with only a `share` of the time that remains."""
+        if self.budget.seconds is None:
+            return self.budget
+        left_s = max(self.budget.seconds - self.seconds, 0.0)
+        return msgspec.structs.replace(self.budget, seconds=left_s * share)
+
     @property
     def timed_out(self) -> bool:
         """Whether the time limit has been reached."""
@@ -101,7 +108,7 @@ class Meter:
         now = perf_counter()
         took = now - self._checked_at
         if took < CHECK_EVERY_S / 2:
-            self._step *= 2
+            self._step = min(2 * self._step, sys.maxsize)
         elif took > CHECK_EVERY_S:
             self._step = max(1, int(self._step * CHECK_EVERY_S / took))
         self._checked_at = now

@@ -21,6 +21,7 @@ from concur.verify.nodes.clients import translated
 from concur.verify.nodes.prefix import QUIET
 from concur.verify.nodes.script_text import parse_scripts
 from concur.verify.scenario import Scenario
+from concur.verify.search import Stop
 from concur.verify.verify import WALKS, SearchStrategy, Verification, verify_scenario
 
 FIRST_PASS_SHARE = 1 / 4
@@ -104,7 +105,7 @@ def run_exercises(
         if new.found.stopped_by == "interrupted":
             raise KeyboardInterrupt
         if new.status == "violated":
-            raise _Violated
+            raise Stop
         is_final = new.found.exhausted or strategy == "walks"
         if is_final and not outcomes[exercise].found.exercised and ladder[1:]:
             del ladder[0], outcomes[exercise]  # it may need another timeout
@@ -125,7 +126,7 @@ def run_exercises(
         for done, exercise in enumerate(again):
             left_s = deadline - perf_counter()
             search(exercise, "breadth-first", left_s / min(2, len(again) - done))
-    except _Violated:
+    except Stop:
         pass
     except KeyboardInterrupt:
         if not outcomes:
@@ -136,20 +137,11 @@ def run_exercises(
     return Exercised(attempts, skipped, interrupted)
 
 
-class _Violated(Exception):
-    """Ends the searches."""
-
-
 def _rank(outcome: Outcome) -> tuple[int, ...]:
     found = outcome.found
     is_suspect = found.verdict == "unknown" and bool(found.caveat)  # a violation without a trace
-    return (
-        found.verdict == "violated",
-        is_suspect,
-        found.exercised,
-        found.exhausted,
-        found.unique_states,
-    )
+    is_violated = found.verdict == "violated"
+    return is_violated, is_suspect, found.exercised, found.exhausted, found.unique_states
 
 
 def _scenarios(base: Scenario, exercise: Exercise) -> Iterator[Scenario]:

@@ -1,14 +1,13 @@
 """The result of a state-space search: verdict, counts and traces."""
 
 import builtins
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any, Literal, NamedTuple
 
 import msgspec
 
 from concur.errors import ConcurError
 from concur.verify.budget import StoppedBy
-from concur.verify.model import Model
 
 Strategy = Literal["breadth-first", "depth-first", "deepening", "walks", "priorities"]
 Verdict = Literal["holds", "violated", "unknown"]
@@ -104,17 +103,6 @@ class Exploration(msgspec.Struct, frozen=True, kw_only=True):
         return self.unique_states / self.seconds if self.seconds else 0.0
 
 
-def conclude(
-    violation: tuple[str, str] | None, exhausted: bool = False, unreached: Collection[str] = ()
-) -> tuple[Verdict, str, str]:
-    """Return (verdict, property, reason). `unreached` are the unsatisfied `Model.sometimes`."""
-    if violation is not None:
-        return "violated", *violation
-    if exhausted and unreached:
-        return "violated", next(iter(unreached)), "no reachable state satisfies it"
-    return "holds" if exhausted else "unknown", "", ""
-
-
 def coverage(found: str, exhausted: bool, stopped_by: str, complete: int = -1) -> str:
     """Return `Exploration.covered`. An early end without `stopped_by` is due to a violation.
 
@@ -125,23 +113,3 @@ def coverage(found: str, exhausted: bool, stopped_by: str, complete: int = -1) -
     why = f"stopped by {stopped_by}" if stopped_by else "stopped at a violation"
     within = f"; all states within {complete} steps were seen" if complete >= 0 else ""
     return f"not exhausted ({why}): {found}{within}"
-
-
-def reconstruct(
-    model: Model[Any], path: Iterable[Any], key: Callable[[Any], Any], problem: str
-) -> Trace:
-    """Return a trace of `model` in which the `key` of each state is the next item of `path`.
-
-    Raise Inconsistent, with `problem` as the explanation, if no step matches.
-    """
-    moments: list[Moment] = []
-    for target in path:
-        options = model.steps(moments[-1].state) if moments else (("", s) for s in model.initial())
-        for label, state in options:
-            if key(state) == target:
-                moments.append(Moment(label, state))
-                break
-        else:
-            where = f"after {moments[-1].label!r}" if moments else "in the initial state"
-            raise Inconsistent(f"{model.name}: {problem} {where}")
-    return tuple(moments)

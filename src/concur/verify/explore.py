@@ -13,24 +13,17 @@ calls `Model.steps` again for the labels. With symmetry, the path consists of ca
 the trace of concrete states that have those canonical forms.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import partial
 from typing import Generic, TypeVar, get_args
 
-from concur._internal.plural import counted
 from concur.errors import BadInput
-from concur.verify.budget import Budget, Meter, Progress, StoppedBy
-from concur.verify.exploration import (
-    DEADLOCK,
-    Exploration,
-    Strategy,
-    Trace,
-    conclude,
-    coverage,
-    reconstruct,
-)
+from concur.verify.budget import Budget, Meter, Progress
+from concur.verify.exploration import DEADLOCK, Exploration, Strategy
 from concur.verify.large.compact import Checkpoint, continue_with_fingerprints
 from concur.verify.large.frontier import DiskFull
 from concur.verify.model import Model
+from concur.verify.search import BaseSearch, Stop, path_to
 
 S = TypeVar("S")
 
@@ -100,55 +93,41 @@ def explore(
     meter = Meter(budget, progress, strategy)
     search = _Search(model, symmetry and model.symmetric, deadlock, meter, fingerprints)
     search.run(strategy)
-    return search.result(strategy)
+    return search.exploration(
+        strategy, search.visited() + search.remark, missed_below=search.missed_below
+    )
 
 
-class _Stop(Exception):
-    """Ends the search before the state space is exhausted."""
+Entered = Callable[[Iterable[S], list[S]], Iterator[S]]
+"""Takes the successors of the last state of a path, and the path. Yields those to descend into."""
 
 
-class _Search(Generic[S]):
+class _Search(BaseSearch, Generic[S]):
     def __init__(
         self, model: Model[S], symmetry: bool, deadlock: bool, meter: Meter, fingerprints: bool
     ) -> None:
-        self.model = model
-        self.symmetry = symmetry
+        super().__init__(model, meter, symmetry)
         self.deadlock = deadlock
-        self.meter = meter
         self.fingerprints = fingerprints
         self.missed_below = 0.0
         self.remark = ""
-        self.unique = self.transitions = self.depth = self.expanded = 0
-        self.complete = -1  # every state up to this depth was visited
-        self.exhausted = False
-        self.stopped_by: StoppedBy = ""
-        self.violation: tuple[str, str] | None = None
-        self.path: list[S] = []
-        self.pending = dict(model.sometimes)
-        self.examples: dict[str, list[S]] = {}
         self.has_invariants = type(model).broken is not Model.broken
 
     def run(self, strategy: Strategy) -> None:
         try:
-            if strategy == "breadth-first":
-                checkpoint = self.breadth_first()
-                if checkpoint is not None:
-                    continue_with_fingerprints(self, checkpoint)
-            elif strategy == "depth-first":
-                self.depth_first()
-            else:
-                self.deepening()
-        except _Stop:
-            return
-        except KeyboardInterrupt:
-            self.stopped_by = "interrupted"
-        except MemoryError:
-            self.stopped_by = "memory"
+            with self.until_stopped():
+                if strategy == "breadth-first":
+                    checkpoint = self.breadth_first()
+                    if checkpoint is not None:
+                        continue_with_fingerprints(self, checkpoint)
+                elif strategy == "depth-first":
+                    self.depth_first()
+                else:
+                    self.deepening()
+                self.exhausted = True
         except DiskFull as full:
             self.stopped_by = "disk"
             self.remark += f"; {full}"
-        else:
-            self.exhausted = True
 
     # --- the strategies ---------------------------------------------------------------------------
 
@@ -164,12 +143,7 @@ class _Search(Generic[S]):
         following: list[S] = []
         ends: list[int] = []  # the end of each layer in `seen`
 
-        def path(state: S | None) -> list[S]:
-            found = []
-            while state is not None:
-                found.append(state)
-                state = seen[state]
-            return found[::-1]
+        path = partial(path_to, seen)
 
         try:
             for state in self.initial():
@@ -215,42 +189,17 @@ class _Search(Generic[S]):
 
     def depth_first(self) -> None:
         seen: set[S] = set()
-        successors = self.successors()
-        meter = self.meter
-        transitions = 0
-        path: list[S] = []
-        stack = [iter(self.initial())]
-        ends = False  # no successor of the path's last state has been seen yet
 
-        def here(state: S) -> list[S]:
-            return [*path, state]
-
-        try:
-            while stack:
-                for new in stack[-1]:
-                    transitions += 1
-                    ends = False
-                    if new in seen:
-                        continue
+        def entered(states: Iterable[S], path: list[S]) -> Iterator[S]:
+            for new in states:
+                self.transitions += 1
+                if new not in seen:
                     seen.add(new)
-                    self.check_state(new, here)
-                    path.append(new)
-                    self.depth = max(self.depth, len(path) - 1)
-                    stack.append(iter(successors(new)))
-                    ends = True
-                    if len(seen) >= meter.next_check or len(seen) > meter.states_max:
-                        states, depth = len(seen), len(path) - 1
-                        self.stop_if(meter.exceeded(states, states, transitions, len(path), depth))
-                    break
-                else:
-                    stack.pop()
-                    if ends:
-                        self.check_deadlock(path[-1], lambda _: list(path))
-                        ends = False
-                    if path:
-                        path.pop()
-        finally:
-            self.unique, self.transitions = len(seen), transitions
+                    self.check_state(new, lambda state: [*path, state])
+                    self.depth = max(self.depth, len(path))
+                    yield new
+
+        self.descend(entered, seen)
 
     def deepening(self) -> None:
         distances: dict[S, int] = {}
@@ -265,128 +214,63 @@ class _Search(Generic[S]):
         followed and each state is expanded once per iteration. A value of `distances` is twice the
         distance, plus the parity of the last iteration that visited the state.
         """
-        parity = limit & 1
+
+        def entered(states: Iterable[S], path: list[S]) -> Iterator[S]:
+            mark, is_last = len(path) << 1 | limit & 1, len(path) == limit
+            for new in states:
+                if is_last:
+                    self.transitions += 1
+                    if new not in distances:
+                        distances[new] = mark
+                        self.depth = limit
+                        self.check_state(new, lambda state: [*path, state])
+                elif distances[new] ^ mark == 1:  # on a shortest path, and not visited yet
+                    distances[new] = mark
+                    yield new
+
         before = len(distances)
-        successors = self.successors()
+        self.descend(entered, distances)
+        return len(distances) > before
+
+    def descend(self, entered: Entered[S], seen: Collection[S]) -> None:
+        """Search depth-first through the states that `entered` yields, and adds to `seen`."""
         meter = self.meter
         path: list[S] = []
-        stack = [iter(self.initial())]
-        ends = False
-
-        def here(state: S) -> list[S]:
-            return [*path, state]
-
+        stack = [entered(self.initial(), path)]
         try:
             while stack:
-                depth = len(path)
-                mark = depth << 1 | parity
-                is_last = depth == limit
-                for new in stack[-1]:
-                    ends = False
-                    if is_last:
-                        self.transitions += 1
-                        if new not in distances:
-                            distances[new] = mark
-                            self.depth = limit
-                            self.check_state(new, here)
-                        continue
-                    if distances[new] ^ mark != 1:  # not a shortest path, or already visited
-                        continue
-                    distances[new] = mark
-                    path.append(new)
-                    stack.append(iter(successors(new)))
-                    ends = True
+                for state in stack[-1]:
+                    path.append(state)
+                    after = list(self.model.successors(state))
+                    stack.append(entered(self.canonical(after), path))
                     self.expanded += 1
-                    if self.expanded >= meter.next_check or len(distances) > meter.states_max:
-                        states = len(distances)
-                        counts = self.expanded, states, self.transitions
-                        self.stop_if(meter.exceeded(*counts, len(path), limit))
+                    if self.expanded >= meter.next_check or len(seen) > meter.states_max:
+                        counts = self.expanded, len(seen), self.transitions
+                        self.stop_if(meter.exceeded(*counts, len(path), self.depth))
+                    if not after:
+                        self.check_deadlock(state, lambda _: list(path))
                     break
                 else:
                     stack.pop()
-                    if ends:
-                        self.check_deadlock(path[-1], lambda _: list(path))
-                        ends = False
-                    if path:
-                        path.pop()
+                    del path[-1:]
         finally:
-            self.unique = len(distances)
-        return len(distances) > before
+            self.unique = len(seen)
 
     # --- shared by the strategies -----------------------------------------------------------------
 
+    def canonical(self, states: Iterable[S]) -> Iterable[S]:
+        return map(self.model.canonical, states) if self.symmetry else states
+
     def initial(self) -> Iterable[S]:
-        if self.symmetry:
-            return map(self.model.canonical, self.model.initial())
-        return self.model.initial()
+        return self.canonical(self.model.initial())
 
     def successors(self) -> Callable[[S], Iterable[S]]:
-        plain = self.model.successors
-        if not self.symmetry:
-            return plain
-        canonical = self.model.canonical
-        return lambda state: map(canonical, plain(state))
-
-    def check_state(self, state: S, path: Callable[[S], list[S]]) -> None:
-        """Check the properties in a new state. Raise _Stop on a violation."""
-        if self.has_invariants:
-            self.violation = self.model.broken(state)
-            if self.violation is not None:
-                self.path = path(state)
-                raise _Stop
-        for claim in [claim for claim, holds in self.pending.items() if holds(state)]:
-            del self.pending[claim]
-            self.examples[claim] = path(state)
+        plain, canonical = self.model.successors, self.model.canonical
+        return (lambda state: map(canonical, plain(state))) if self.symmetry else plain
 
     def check_deadlock(self, state: S, path: Callable[[S], list[S]]) -> None:
         """Check a state without successors for deadlock."""
         if self.deadlock and not self.model.done(state):
             self.violation = DEADLOCK
             self.path = path(state)
-            raise _Stop
-
-    def stop_if(self, exceeded: StoppedBy) -> None:
-        if exceeded:
-            self.stopped_by = exceeded
-            raise _Stop
-
-    # --- the result -------------------------------------------------------------------------------
-
-    def result(self, strategy: Strategy) -> Exploration:
-        seconds = self.meter.seconds
-        trace, violation = self.trace(self.path), self.violation
-        if violation and self.symmetry and trace:  # the reason must use the trace's names
-            violation = self.model.broken(trace[-1].state) or violation
-        verdict, name, reason = conclude(violation, self.exhausted, self.pending)
-        return Exploration(
-            model=self.model.name,
-            strategy=strategy,
-            symmetry=self.symmetry,
-            unique_states=self.unique,
-            transitions=self.transitions,
-            depth=self.depth,
-            exhausted=self.exhausted,
-            verdict=verdict,
-            property=name,
-            reason=reason,
-            trace=trace,
-            examples={claim: self.trace(path) for claim, path in self.examples.items()},
-            seconds=seconds,
-            stopped_by=self.stopped_by,
-            missed_below=self.missed_below,
-            covered=self.covered(),
-        )
-
-    def covered(self) -> str:
-        found = f"{counted(self.unique, 'state')} of {self.model.name}, depth {self.depth}"
-        if self.symmetry:
-            found += ", symmetric states counted once"
-        if self.remark:
-            found += f", {self.remark}"
-        return coverage(found, self.exhausted, self.stopped_by, self.complete)
-
-    def trace(self, path: list[S]) -> Trace:
-        """Return the concrete states and labels for a path of possibly canonical states."""
-        canonical: Callable[[S], S] = self.model.canonical if self.symmetry else lambda state: state
-        problem = "successors and steps (or canonical) disagree"
-        return reconstruct(self.model, path, canonical, problem)
+            raise Stop

@@ -216,7 +216,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
         def stays(source: int, target: int, message: Any) -> bool:
             return all_links or (source in servers and target in servers)
 
-        return NodeSystem(
+        system = NodeSystem(
             behaviours,
             checker,
             counted,
@@ -225,8 +225,9 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
             stays=stays if unlimited_duplicates else None,
             name=f"{protocol.label}, {self.replicas} replicas",
             envelopes_max=self.copies_max,
-            prologue=self.prologue,
         )
+        system.prologue = tuple(self.prologue)
+        return system
 
     def _config(self, protocol: Protocol, roles: tuple[Role, ...]) -> Config:
         whole("spares", self.spares, 0, REPLICAS_MAX)

@@ -6,9 +6,7 @@ budget. A verdict of "holds" applies only within the bounds that the result repo
 
 import gc
 from collections.abc import Callable, Collection, Mapping, Sequence
-from functools import partial
-from time import perf_counter
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -20,7 +18,7 @@ from concur.machines import Machine
 from concur.parts.membership import Order
 from concur.properties import STANDARD, Property
 from concur.protocols import as_protocol
-from concur.verify.budget import Budget, Progress, StoppedBy, memory_bytes
+from concur.verify.budget import Budget, Meter, Progress, StoppedBy, memory_bytes
 from concur.verify.exploration import Exploration, Moment
 from concur.verify.explore import explore
 from concur.verify.large.parallel import explore_parallel
@@ -285,154 +283,135 @@ def verify_scenario(
     chosen = _reductions(reductions, strategy, processes != 1 or fingerprints)
     if processes != 1 and strategy in ("depth-first", "deepening", "priorities"):
         raise BadInput(f"processes: strategy {strategy} needs one process, expected 1")
-    run = partial(
-        _search,
-        scenario,
-        strategy=strategy,
-        seed=seed,
-        processes=processes,
-        fingerprints=fingerprints,
-        bug_depth=bug_depth,
-        progress=progress,
-    )
-    begin = perf_counter()
+    phases = _Phases(scenario, strategy, seed, processes, fingerprints, bug_depth, progress)
+    meter = Meter(budget, None)
     try:
-        return run(chosen, budget)
+        return phases.run(chosen, meter)
     except NotRenamed as error:
         note = f"; without symmetry, since {error}"
     # Nothing of the first search is kept: it may have merged states that are not equivalent.
     gc.collect()
-    if budget.seconds is not None:
-        left_s = max(budget.seconds - (perf_counter() - begin), 0.0)
-        budget = msgspec.structs.replace(budget, seconds=left_s)
-    found = run([name for name in chosen if name != "symmetry"], budget)
-    seconds = perf_counter() - begin
-    return msgspec.structs.replace(found, covered=found.covered + note, seconds=seconds)
+    found = phases.run([name for name in chosen if name != "symmetry"], meter)
+    return msgspec.structs.replace(found, covered=found.covered + note)
 
 
-def _search(
-    scenario: Scenario,
-    chosen: Collection[Reduction],
-    budget: Budget,
-    *,
-    strategy: SearchStrategy,
-    seed: int,
-    processes: int,
-    fingerprints: bool,
-    bug_depth: int,
-    progress: Callable[[Progress], None] | None,
-) -> Verification:
-    """Run the phases of `strategy` with the `chosen` reductions. Raises NotRenamed."""
-    system, symmetry = modelled(scenario, chosen)
-    walked = caveat = ""
-    initial = INITIAL_STATES if budget.states is None else min(INITIAL_STATES, budget.states)
-    begin = perf_counter()
+class _Phases(NamedTuple):
+    """The options of `verify_scenario`, and the searches that they select."""
 
-    def search(within: Budget) -> Exploration:
-        if processes != 1:
-            return explore_parallel(scenario.system, processes, within, progress, model=system)
+    scenario: Scenario
+    strategy: SearchStrategy
+    seed: int
+    processes: int
+    fingerprints: bool
+    bug_depth: int
+    progress: Callable[[Progress], None] | None
+
+    def search(
+        self, system: NodeSystem, chosen: Collection[Reduction], within: Budget
+    ) -> Exploration:
+        strategy, progress = self.strategy, self.progress
+        if self.processes != 1:
+            make = self.scenario.system
+            return explore_parallel(make, self.processes, within, progress, model=system)
         if strategy == "depth-first" or strategy == "deepening":
             return explore(system, strategy, within, "symmetry" in chosen, progress)
-        if not chosen:
-            return explore(
-                system, "breadth-first", within, False, progress, fingerprints=fingerprints
-            )
-        return explore_reduced(system, chosen, within, progress)
+        if chosen:
+            return explore_reduced(system, chosen, within, progress)
+        return explore(system, budget=within, progress=progress, fingerprints=self.fingerprints)
 
-    def left(share: float = 1.0, states_max: int | None = budget.states) -> Budget:
-        if budget.seconds is None:
-            return msgspec.structs.replace(budget, states=states_max)
-        rest = max(budget.seconds - (perf_counter() - begin), 0.0)
-        return msgspec.structs.replace(budget, seconds=rest * share, states=states_max)
+    def walks(self, system: NodeSystem, within: Budget, most: int | None) -> Exploration:
+        options: dict[str, Any] = {"seed": self.seed, "walks_max": most, "progress": self.progress}
+        if self.processes == 1:
+            return walk(system, within, guide=PhaseGuide(system), **options)
+        make = self.scenario.system
+        return walk_many(make, within, processes=self.processes, model=system, **options)
 
-    def prove_or_search() -> tuple[Exploration, NodeSystem]:
-        """Try saturation if it is enabled, and fall back to the explicit search."""
-        nonlocal caveat
-        remark = ""
+    def saturate(self, system: NodeSystem, meter: Meter) -> Exploration:
+        within = meter.left(SATURATION_SHARE_KEPT if system.answers.stays else SATURATION_SHARE)
+        if within.seconds is None:
+            within = msgspec.structs.replace(within, states=within.states or SETS_MAX)
+        if within.bytes is not None:
+            spared = round(max(within.bytes - memory_bytes(), 0) * (1 - SATURATION_MEMORY))
+            within = msgspec.structs.replace(within, bytes=within.bytes - spared)
+        return explore_saturating(system, within, self.progress)
+
+    def prove_or_search(
+        self, system: NodeSystem, chosen: Collection[Reduction], meter: Meter
+    ) -> tuple[Exploration, NodeSystem, str]:
+        """Try saturation if it is enabled, and fall back to the explicit search.
+
+        Returns the result, the model that it is about, and a caveat.
+        """
+        remark = caveat = ""
         gc.collect()  # the objects of earlier phases have left the young generation
-        if SATURATION in chosen:
-            separate = (
-                scenario.system()
-            )  # a separate model keeps its local states out of the search
-            if saturable(separate):
-                within = left(SATURATION_SHARE_KEPT if separate.answers.stays else SATURATION_SHARE)
-                if within.seconds is None:
-                    within = msgspec.structs.replace(within, states=budget.states or SETS_MAX)
-                if budget.bytes is not None:
-                    spared = round(max(budget.bytes - memory_bytes(), 0) * (1 - SATURATION_MEMORY))
-                    within = msgspec.structs.replace(within, bytes=budget.bytes - spared)
-                proved = explore_saturating(separate, within, progress)
-                if proved.exhausted or proved.stopped_by == "interrupted":
-                    return proved, separate
-                remark = f"; before that {proved.covered}"
-                if proved.reason:
-                    caveat = f"saturation found a violation, but no trace for it: {proved.reason}"
-                del separate
-                gc.collect()
-        found = search(left())
-        return msgspec.structs.replace(found, covered=found.covered + remark), system
+        # A separate model keeps the local states of saturation out of the search.
+        if SATURATION in chosen and saturable(separate := self.scenario.system()):
+            proved = self.saturate(separate, meter)
+            if proved.exhausted or proved.stopped_by == "interrupted":
+                return proved, separate, ""
+            remark = f"; before that {proved.covered}"
+            if proved.reason:
+                caveat = f"saturation found a violation, but no trace for it: {proved.reason}"
+            del separate
+            gc.collect()
+        found = self.search(system, chosen, meter.left())
+        found = msgspec.structs.replace(found, covered=found.covered + remark)
+        return found, system, caveat if found.verdict == "unknown" else ""
 
-    def walks(within: Budget, most: int | None) -> Exploration:
-        if processes != 1:
-            return walk_many(
-                scenario.system,
-                within,
-                seed=seed,
-                walks_max=most,
-                processes=processes,
-                progress=progress,
-                model=system,
+    def run(self, chosen: Collection[Reduction], meter: Meter) -> Verification:
+        """Run the phases of `strategy` with the `chosen` reductions. Raises NotRenamed."""
+        scenario, strategy, budget = self.scenario, self.strategy, meter.left()
+        system, symmetry = modelled(scenario, chosen)
+        walked = caveat = ""
+        initial = INITIAL_STATES if budget.states is None else min(INITIAL_STATES, budget.states)
+        if strategy == "walks":
+            found = self.walks(system, budget, None)
+        elif strategy == "priorities":
+            found = walk_by_priorities(
+                system, budget, seed=self.seed, depth=self.bug_depth, progress=self.progress
             )
-        guide = PhaseGuide(system)
-        return walk(system, within, seed=seed, walks_max=most, guide=guide, progress=progress)
-
-    if strategy == "walks":
-        found = walks(budget, None)
-    elif strategy == "priorities":
-        found = walk_by_priorities(system, budget, seed=seed, depth=bug_depth, progress=progress)
-    elif strategy == "walks first" or (strategy == "breadth-first" and SATURATION in chosen):
-        found = search(left(states_max=initial))
-        proceed = found.stopped_by == "states" and initial != budget.states
-        if proceed and strategy == "walks first":
-            found = walks(left(WALKS_SHARE), None if budget.seconds is not None else WALKS)
-            proceed = found.verdict != "violated" and found.stopped_by != "interrupted"
-            walked = f"; before that {found.covered.partition(': ')[2]}" if proceed else ""
-        if proceed:
-            # Start afresh, or dead-message analysis would cover all that earlier phases found.
-            system, symmetry = modelled(scenario, chosen)
-            found, system = prove_or_search()
-    else:
-        found = search(budget)
-    if found.verdict != "unknown":
-        caveat = ""
-    if found.verdict == "holds" and any(scenario.asked()) and not system.any_answered():
-        caveat = "no command is ever answered within these bounds; a timer may need to fire"
-    elif found.verdict == "holds" and (never := system.unanswered()):
-        caveat = f"never succeeded within these bounds: {', '.join(never)}"
-    symmetric = f"; interchangeable: {symmetry.words}" if symmetry and found.symmetry else ""
-    return Verification(
-        protocol=scenario.protocol.label,
-        verdict=found.verdict,
-        exhausted=found.exhausted,
-        unique_states=found.unique_states,
-        transitions=found.transitions,
-        depth=found.depth,
-        seconds=perf_counter() - begin,
-        bounds=scenario.bounds(),
-        covered=found.covered + symmetric + walked,
-        strategy=found.strategy,
-        reductions=found.reductions,
-        property=found.property,
-        reason=found.reason,
-        trace=tuple(moment.label for moment in found.trace if moment.label),
-        stopped_by=found.stopped_by,
-        local_states=system.local_states(),
-        histories=system.histories(),
-        caveat=caveat,
-        moments=found.trace,
-        answered=system.all_answered(),
-        exercised=system.exercised(),
-    )
+        elif strategy == "walks first" or (strategy == "breadth-first" and SATURATION in chosen):
+            found = self.search(system, chosen, msgspec.structs.replace(budget, states=initial))
+            proceed = found.stopped_by == "states" and initial != budget.states
+            if proceed and strategy == "walks first":
+                most = WALKS if budget.seconds is None else None
+                found = self.walks(system, meter.left(WALKS_SHARE), most)
+                proceed = found.verdict != "violated" and found.stopped_by != "interrupted"
+                walked = f"; before that {found.covered.partition(': ')[2]}" if proceed else ""
+            if proceed:
+                # Start afresh, or dead-message analysis would cover all that the walks found.
+                system, symmetry = modelled(scenario, chosen)
+                found, system, caveat = self.prove_or_search(system, chosen, meter)
+        else:
+            found = self.search(system, chosen, budget)
+        if found.verdict == "holds" and any(scenario.asked()) and not system.any_answered():
+            caveat = "no command is ever answered within these bounds; a timer may need to fire"
+        elif found.verdict == "holds" and (never := system.unanswered()):
+            caveat = f"never succeeded within these bounds: {', '.join(never)}"
+        symmetric = f"; interchangeable: {symmetry.words}" if symmetry and found.symmetry else ""
+        return Verification(
+            protocol=scenario.protocol.label,
+            verdict=found.verdict,
+            exhausted=found.exhausted,
+            unique_states=found.unique_states,
+            transitions=found.transitions,
+            depth=found.depth,
+            seconds=meter.seconds,
+            bounds=scenario.bounds(),
+            covered=found.covered + symmetric + walked,
+            strategy=found.strategy,
+            reductions=found.reductions,
+            property=found.property,
+            reason=found.reason,
+            trace=tuple(moment.label for moment in found.trace if moment.label),
+            stopped_by=found.stopped_by,
+            local_states=system.local_states(),
+            histories=system.histories(),
+            caveat=caveat,
+            moments=found.trace,
+            answered=system.all_answered(),
+            exercised=system.exercised(),
+        )
 
 
 def modelled(

@@ -13,6 +13,7 @@ import msgspec
 
 from concur.base import Protocol
 from concur.errors import BadInput
+from concur.histories.identity import grouped
 from concur.machines import Machine, all_machines
 from concur.values import Map, Set
 from concur.verify.scenario import Scenario
@@ -47,17 +48,14 @@ def test_{name}() -> None:
 def regression_test(example: "Counterexample") -> str:
     """Return the source of the test. Raises BadInput if a value cannot be imported."""
     names = Names()
-    source = names.call(
-        "Counterexample",
-        {
-            "scenario": names.scenario(example.scenario, 1),
-            "property": _quoted(example.property, 1, "property="),
-            "reason": _quoted(example.reason, 1, "reason="),
-            **({"start": repr(example.start)} if example.start else {}),
-            "events": _listed([_quoted(label, 2) for label in example.events], 1),
-        },
-        0,
-    )
+    fields = {
+        "scenario": names.scenario(example.scenario, 1),
+        "property": _quoted(example.property, 1, "property="),
+        "reason": _quoted(example.reason, 1, "reason="),
+        **({"start": repr(example.start)} if example.start else {}),
+        "events": _listed([_quoted(label, 2) for label in example.events], 1),
+    }
+    source = names.call("Counterexample", fields, 0)
     label = re.sub(r"\W+", "_", example.scenario.protocol.label).strip("_").lower()
     called = re.sub(r"\W+", "_", example.property).strip("_").lower()
     return TEMPLATE.format(
@@ -76,17 +74,9 @@ class Names:
         self._known = dict.fromkeys(always, "concur.verify")
 
     def imports(self) -> str:
-        modules: dict[str, list[str]] = {}
-        for name, module in self._known.items():
-            modules.setdefault(module, []).append(name)
-        ours = sorted(module for module in modules if module.partition(".")[0] == "concur")
-        theirs = sorted(module for module in modules if module not in ours)
-        lines = [
-            f"from {module} import {', '.join(sorted(modules[module]))}"
-            for block in (ours, theirs)
-            for module in block
-        ]
-        return "\n".join(lines)
+        modules = grouped(sorted(self._known), self._known.__getitem__)
+        order = sorted(modules, key=lambda module: (module.partition(".")[0] != "concur", module))
+        return "\n".join(f"from {module} import {', '.join(modules[module])}" for module in order)
 
     def kind(self, kind: type) -> str:
         """Add an import for a class, and return its name."""
@@ -145,8 +135,7 @@ class Names:
 
     def call(self, name: str, fields: dict[str, str], depth: int) -> str:
         """Return a call with one argument on each line."""
-        inside = "".join(f"{'    ' * (depth + 1)}{k}={v},\n" for k, v in fields.items())
-        return f"{name}(\n{inside}{'    ' * depth})"
+        return name + _listed([f"{key}={value}" for key, value in fields.items()], depth)
 
 
 def _listed(items: list[str], depth: int) -> str:
@@ -156,28 +145,23 @@ def _listed(items: list[str], depth: int) -> str:
 
 def _repr(value: Any) -> str:
     """Return `repr(value)`, preferring double quotes for a string."""
-    return _text(value) if isinstance(value, str) else repr(value)
 
-
-def _text(text: str) -> str:
-    plain = repr(text)
-    if '"' in text or plain[0] == '"':
-        return plain
-    return f'"{plain[1:-1]}"'
+    plain = repr(value)
+    return f'"{plain[1:-1]}"' if isinstance(value, str) and '"' not in plain else plain
 
 
 def _quoted(text: str, depth: int, before: str = "") -> str:
     """Return a string literal, split across lines if it is too long."""
-    if len(before) + len(_text(text)) < WIDTH - 4 * depth:
-        return _text(text)
+    if len(before) + len(_repr(text)) < WIDTH - 4 * depth:
+        return _repr(text)
     room = WIDTH - 4 * (depth + 1)
     pieces: list[str] = []
     while text:
         most = len(text)
-        while len(_text(text[:most])) > room:
+        while len(_repr(text[:most])) > room:
             most = min(room, most - 1)
         at = text.rfind(" ", 1, most) + 1 if len(text) > most else most
-        pieces.append(_text(text[: at or most]))
+        pieces.append(_repr(text[: at or most]))
         text = text[at or most :]
     indent = "    " * (depth + 1)
     inside = "\n".join(f"{indent}{piece}" for piece in pieces)

@@ -11,7 +11,7 @@ import msgspec
 from concur._internal.paths import FilePath, path_text
 from concur.errors import BadInput
 from concur.verify.counterexamples.minimise import from_the_beginning, minimised
-from concur.verify.counterexamples.replay import Replayer, ReplayMismatch, TraceState
+from concur.verify.counterexamples.replay import Replayer, ReplayMismatch, TraceState, labelled
 from concur.verify.scenario import Scenario
 
 if TYPE_CHECKING:
@@ -60,14 +60,11 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
 
         if verification.verdict != "violated":
             raise ValueError(f"verdict {verification.verdict!r}, expected 'violated'")
+        found = cls(
+            scenario=scenario, property=verification.property, reason=verification.reason, events=()
+        )
         for start in range(len(Replayer(scenario).starts)):
-            example = cls(
-                scenario=scenario,
-                property=verification.property,
-                reason=verification.reason,
-                events=verification.trace,
-                start=start,
-            )
+            example = msgspec.structs.replace(found, events=verification.trace, start=start)
             if example.happens():
                 return from_the_beginning(example)
         raise ReplayMismatch(f"the trace of {verification.property} does not replay")
@@ -99,15 +96,11 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
         state = list(system.initial())[self.start]
         states = [TraceState("", None, system.parts(state))]
         for number, label in enumerate(self.events, 1):
-            for action, after in system.actions(state):
-                if system.label(action) == label:
-                    state = after
-                    states.append(TraceState(label, action, system.parts(after)))
-                    break
-            else:
-                raise ReplayMismatch(
-                    f"event {number} of {len(self.events)} is not enabled: {label}"
-                )
+            if (found := labelled(system, state, label)) is None:
+                problem = f"event {number} of {len(self.events)} is not enabled: {label}"
+                raise ReplayMismatch(problem)
+            action, state = found
+            states.append(TraceState(label, action, system.parts(state)))
         return tuple(states)
 
     def replayed(self, stop_at: int | None = None) -> "ReplayCluster":

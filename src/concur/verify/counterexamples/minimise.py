@@ -28,8 +28,7 @@ from concur.verify.budget import Budget
 from concur.verify.counterexamples.replay import Event, Replayer, ReplayMismatch
 from concur.verify.engine.interning import TooMany
 from concur.verify.explore import explore
-from concur.verify.model import Model
-from concur.verify.nodes.node_system import NodeSystem
+from concur.verify.nodes.node_system import NodeSystem, SystemView
 from concur.verify.nodes.operators import OperatorHost
 from concur.verify.scenario import FAULTS, Scenario
 from concur.verify.walks.phases import PhaseGuide
@@ -126,23 +125,15 @@ def needed(
                 lows[turn], lows[other] = lows[other], lows[turn]
             low = lows[turn]
             rest = events[:low] + events[low + size :]
-            fewer = _breaks(retrace, rest, property, start, strictly=dice is None)
-            if fewer is not None and len(fewer) < len(events):
-                events, shrunk = fewer, True
+            for loosely in (True, False) if dice is None else (True,):
+                result = retrace.follow(rest, start, loosely=loosely)
+                if result.violates(property):
+                    if len(result.events) < len(events):
+                        events, shrunk = result.events, True
+                    break
         if not shrunk or size > 1:
             size //= 2
     return events
-
-
-def _breaks(
-    replayer: Replayer, events: Sequence[Event], property: str, start: int, strictly: bool
-) -> tuple[Event, ...] | None:
-    """Return the events that occur in a replay, if it violates `property`."""
-    for loosely in (True, False) if strictly else (True,):
-        result = replayer.follow(events, start, loosely=loosely)
-        if result.violates(property):
-            return result.events
-    return None
 
 
 # --- the bounds -----------------------------------------------------------------------------------
@@ -167,11 +158,8 @@ def _fitted(original: C, events: Sequence[str]) -> C:
     scenario = original.scenario
     replayer = Replayer(scenario)
     asked, ordered = _invoked(replayer.system, events)
-    timeouts: Counter[str] = Counter()
-    for label in events:
-        timer = TIMER.match(label.partition(": ")[2])
-        if timer is not None:
-            timeouts[f"{timer['kind']}@{timer['node']}"] += 1
+    timers = (TIMER.match(label.partition(": ")[2]) for label in events)
+    timeouts = Counter(f"{timer['kind']}@{timer['node']}" for timer in timers if timer)
     used = Counter(replayer.read(events, original.start).costs)
     commands = tuple(script[:count] for script, count in zip(scenario.asked(), asked, strict=True))
     bounds: dict[str, object] = {
@@ -195,9 +183,8 @@ def _invoked(system: NodeSystem, events: Iterable[str]) -> tuple[list[int], int]
         for label in events
         if label.partition(": ")[2].startswith(("asks for its command", "orders "))
     )
-    clients = list(system.observer.scripts)  # type: ignore[attr-defined]
     operators = [host.name for host in system.behaviours if isinstance(host, OperatorHost)]
-    return [counts[id] for id in clients], sum(counts[id] for id in operators)
+    return [counts[id] for id in system.observer.scripts], sum(counts[id] for id in operators)
 
 
 def _fewer_clients(
@@ -228,33 +215,19 @@ def _transferred(original: C, scenario: Scenario, events: Sequence[str]) -> C | 
     result = replayer.read(events, original.start, strict=True)
     if result.broken is None or not result.violates(original.property):
         return None
-    return msgspec.structs.replace(
-        original,
-        scenario=scenario,
-        events=tuple(event.label for event in result.events),
-        reason=result.broken[1],
-    )
+    labels, reason = tuple(event.label for event in result.events), result.broken[1]
+    return msgspec.structs.replace(original, scenario=scenario, events=labels, reason=reason)
 
 
 # --- searches -------------------------------------------------------------------------------------
 
 
-class Only(Model[int]):
+class Only(SystemView):
     """A model of `system` that reports violations of only the named `property`."""
 
     def __init__(self, system: NodeSystem, property: str) -> None:
-        self.name = system.name
-        self.system = system
+        super().__init__(system)
         self.property = property
-
-    def initial(self) -> Iterable[int]:
-        return self.system.initial()
-
-    def successors(self, state: int) -> list[int]:
-        return self.system.successors(state)
-
-    def steps(self, state: int) -> list[tuple[str, int]]:
-        return self.system.steps(state)
 
     def broken(self, state: int) -> tuple[str, str] | None:
         wrong = self.system.broken(state)

@@ -72,12 +72,11 @@ class Replayer:
     """Replays sequences of events within one scenario."""
 
     def __init__(self, scenario: Scenario) -> None:
-        self.scenario = scenario
         self.system: NodeSystem = scenario.system()
         self.starts = tuple(self.system.initial())
         self._places = {host.name: place for place, host in enumerate(self.system.behaviours)}
         self._envelopes: dict[str, int] = {}
-        self._similar: dict[tuple[str, ...], list[tuple[str, int]]] = {}
+        self._similar: dict[tuple[str, ...], list[str]] = {}
         self._answers: dict[tuple[int, int], list[tuple[str, str, tuple[int, int, int]]]] = {}
         self._free: dict[tuple[int, int], list[tuple[str, str, tuple[int, int, int]]]] = {}
 
@@ -100,15 +99,13 @@ class Replayer:
         for label in labels:
             if broken is not None:
                 break
-            for action, after in system.actions(state):
-                if system.label(action) == label:
-                    events.append(self.event(action))
-                    costs += action.step.costs or NETWORK_FAULTS.get(action.kind, ())
-                    state, broken = after, system.broken(after)
-                    break
-            else:
-                if strict:
-                    break
+            if (found := labelled(system, state, label)) is not None:
+                action, state = found
+                events.append(self.event(action))
+                costs += action.step.costs or NETWORK_FAULTS.get(action.kind, ())
+                broken = system.broken(state)
+            elif strict:
+                break
         return ReplayResult(tuple(events), state, broken, tuple(costs))
 
     def follow(
@@ -145,7 +142,7 @@ class Replayer:
             name = event.what.partition(": ")[2]
         else:
             number = self._known().get(event.what)
-            if number is None or not self._in_flight(state, number):
+            if number is None or not system.present(state) >> number * system.packing.width & 1:
                 return None
             trigger = number * system.packing.width
         return self._outcome(state, place, trigger, name, event.outcome)
@@ -162,11 +159,9 @@ class Replayer:
                 self._free[trigger, local] = answers  # independent of the remaining bounds
             else:
                 self._answers[trigger, local | budget] = answers
-        for called, label, (delta, emitted, kept) in answers:
+        for called, label, delta in answers:
             if called == name and label == outcome:
-                observed = ((state >> packing.observer) & LOCAL_MASK) << LOCAL_BITS
-                new = state + delta + (system.fold(observed | emitted) if emitted else 0)
-                return system.trimmed(new | kept)
+                return system.trimmed(system.applied(state, delta))
         return None
 
     def _looked_up(self, state: int, event: Event) -> int | None:
@@ -177,18 +172,11 @@ class Replayer:
 
     def _substitute(self, state: int, event: Event) -> tuple[Event, int | None]:
         self._known()
-        for what, number in sorted(self._similar.get(event.similar, ())):
-            if self._in_flight(state, number):
-                other = event._replace(what=what)
-                after = self.after(state, other)
-                if after is not None:
-                    return other, after
+        for what in sorted(self._similar.get(event.similar, ())):
+            other = event._replace(what=what)
+            if (after := self.after(state, other)) is not None:
+                return other, after
         return event, None
-
-    def _in_flight(self, state: int, number: int) -> bool:
-        packing = self.system.packing
-        copies = state >> packing.network + number * packing.width
-        return bool(copies & (1 << packing.width) - 1)
 
     def _known(self) -> dict[str, int]:
         """Return the ids of all envelopes that the model has interned, by label."""
@@ -197,8 +185,13 @@ class Replayer:
             source, target, message = envelopes[number]
             label = self.system.answers.route(source, target, message)
             known[label] = number
-            self._similar.setdefault(_similar(message), []).append((label, number))
+            self._similar.setdefault(_similar(message), []).append(label)
         return known
+
+
+def labelled(system: NodeSystem, state: int, label: str) -> tuple[Action, int] | None:
+    """Return the action with this label and the state after it; None if it is not enabled."""
+    return next((found for found in system.actions(state) if system.label(found[0]) == label), None)
 
 
 def _similar(message: object) -> tuple[str, ...]:

@@ -16,7 +16,6 @@ from concur.stepping.render import Renderer
 from concur.stepping.transcripts import RULE
 from concur.verify.counterexamples.manual_replay import ReplayCluster, step_through
 from concur.verify.counterexamples.replay import TraceState
-from concur.verify.nodes.histories import Checker
 
 if TYPE_CHECKING:
     from concur.verify.counterexamples.counterexample import Counterexample
@@ -126,9 +125,7 @@ def conclusion(example: "Counterexample") -> list[str]:
 
 def explain_history(example: "Counterexample") -> list[str]:
     """Return an explanation of why the history is not linearizable, with a timeline."""
-    system = example.scenario.system()
-    checker = system.observer
-    assert isinstance(checker, Checker)
+    checker = example.scenario.system().observer
     history = checker.history(example.moments()[-1].parts.observed.clients)
     verdict = check(history, checker.machine, budget_s=EXPLAIN_S_MAX)
     if verdict.valid is not False:

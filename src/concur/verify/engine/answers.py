@@ -7,6 +7,7 @@ each outcome that the budget allows and that changes the state, sends a message 
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from concur.errors import BadInput, ConcurError
@@ -28,6 +29,7 @@ class Impure(ConcurError):
     """A behaviour returned different results for the same arguments."""
 
 
+@dataclass(eq=False)
 class TransitionCache:
     """The cached transitions of `behaviours`, and the intern tables of the values in them.
 
@@ -35,19 +37,14 @@ class TransitionCache:
     raised if it has changed.
     """
 
-    def __init__(
-        self,
-        behaviours: Sequence[Behaviour],
-        packing: Packing,
-        keep_ineffective: bool,
-        recheck_every: int,
-        stays: Stays | None,
-    ) -> None:
-        self.behaviours = behaviours
-        self.packing = packing
-        self.keep_ineffective = keep_ineffective
-        self.stays = stays
-        self.recheck_every = recheck_every
+    behaviours: Sequence[Behaviour]
+    packing: Packing
+    keep_ineffective: bool
+    recheck_every: int
+    stays: Stays | None
+
+    def __post_init__(self) -> None:
+        behaviours, packing = self.behaviours, self.packing
         most = 1 << LOCAL_BITS
         self.locals = [InternTable(f"local states of {b.name}", most) for b in behaviours]
         self.envelopes = InternTable("envelopes", 1 << 62)

@@ -77,6 +77,10 @@ class Packing:
         """Return the fields of `state` that hold the local states and the observer's value."""
         return state >> self.bounds_width & self.key_mask
 
+    def cache_key(self, state: int, actor: int) -> int:
+        """Return what an actor's steps depend on: the remaining budget above its state number."""
+        return state >> self.shifts[actor] & LOCAL_MASK | (state & self.budget_mask) << LOCAL_BITS
+
     def covers(self, state: int, other: int) -> bool:
         """Return whether `state` equals `other` except for additional in-flight messages.
 

@@ -33,7 +33,7 @@ from itertools import product
 from typing import Any, ClassVar, Literal, NamedTuple
 
 from concur.errors import BadInput
-from concur.verify.engine.answers import Envelope, Stays, TransitionCache
+from concur.verify.engine.answers import Delta, Envelope, Stays, TransitionCache
 from concur.verify.engine.behaviour import Behaviour, Observer, Step, Unobserved
 from concur.verify.engine.interning import InternTable
 from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK, Packing, bits
@@ -41,6 +41,13 @@ from concur.verify.model import Model
 
 RECHECK_EVERY = 32
 """Recompute one cached result per this many new ones, to detect impure behaviours."""
+
+NetworkFault = Literal["lose", "duplicate"]
+NETWORK_FAULTS: tuple[tuple[NetworkFault, str, int], ...] = (
+    ("lose", "loss", -1),
+    ("duplicate", "duplicate", 1),
+)
+"""Each kind of fault, the bound that it counts against, and its change in the number of copies."""
 
 
 class Action(NamedTuple):
@@ -161,6 +168,7 @@ class System(Model[int]):
         self.observer: Observer = Unobserved() if observer is None else observer
         self.bounds = {"loss": loss, "duplicate": duplication, **(bounds or {})}
         self._is_done = done
+        self._faults = [fault for fault in NETWORK_FAULTS if self.bounds[fault[1]]]
         copies_max = None if network == "duplicating" else envelopes_max
         self.packing = self.layout(len(self.behaviours), self.bounds, copies_max)
         self.answers = TransitionCache(
@@ -214,10 +222,9 @@ class System(Model[int]):
         deliveries = answers.deliveries
         after: list[int] = []
         add = after.append
-        rest = present
-        while rest:
-            low = rest & -rest
-            rest ^= low
+        while present:
+            low = present & -present
+            present ^= low
             bit = low.bit_length() - 1
             shift, cache = deliveries[bit]
             key = (state >> shift) & LOCAL_MASK | budget
@@ -245,12 +252,8 @@ class System(Model[int]):
                 if kept:
                     new |= kept
                 add(new)
-        for _, sign, price in self._network_faults(state):
-            rest = present
-            while rest:
-                low = rest & -rest
-                rest ^= low
-                add(state + sign * (low << packing.network) - price)
+        if self._faults:
+            after += self.mishaps(state)
         return after
 
     def steps(self, state: int) -> list[tuple[str, int]]:
@@ -299,13 +302,15 @@ class System(Model[int]):
         deltas = cache.get(key)
         if deltas is None:
             deltas = cache[key] = answers.answer(trigger, key)
-        if not deltas:
-            return []
-        observed = ((state >> packing.observer) & LOCAL_MASK) << LOCAL_BITS
-        return [
-            ((state + delta + (self.fold(observed | emitted) if emitted else 0)) | kept, emitted)
-            for delta, emitted, kept in deltas
-        ]
+        return [(self.applied(state, delta), delta[1]) for delta in deltas] if deltas else []
+
+    def applied(self, state: int, delta: Delta) -> int:
+        """Return the state after one outcome of a step."""
+        added, emitted, kept = delta
+        if emitted:
+            observed = state >> self.packing.observer & LOCAL_MASK
+            added += self.fold(observed << LOCAL_BITS | emitted)
+        return state + added | kept
 
     def mishaps(self, state: int) -> list[int]:
         """Return the successors of `state` in which one message is lost or duplicated."""
@@ -337,16 +342,9 @@ class System(Model[int]):
 
     def parts(self, state: int) -> Parts:
         """Unpack `state`."""
-        packing = self.packing
-        return Parts(
-            tuple(
-                numbers[(state >> shift) & LOCAL_MASK]
-                for numbers, shift in zip(self._locals, packing.shifts, strict=True)
-            ),
-            tuple((self._envelopes[number], copies) for number, copies in self._network(state)),
-            self.observed(state),
-            packing.left(state),
-        )
+        locals = tuple(self.local(state, place) for place in range(len(self.behaviours)))
+        network = tuple((self._envelopes[n], copies) for n, copies in self._network(state))
+        return Parts(locals, network, self.observed(state), self.packing.left(state))
 
     def local(self, state: int, place: int) -> Any:
         """Return the local state of the actor with index `place`."""
@@ -361,16 +359,13 @@ class System(Model[int]):
         self.successors(state)  # interns new values in the same order as a search does
         packing, answers = self.packing, self.answers
         network = self._network(state)
-        observed = ((state >> packing.observer) & LOCAL_MASK) << LOCAL_BITS
         questions = [(number * packing.width, self._envelopes[number]) for number, _ in network]
         questions += [(~actor, (actor, actor, None)) for actor, _, _ in answers.movers]
         found: list[tuple[Action, int]] = []
         for trigger, (source, actor, message) in questions:
-            key = (state >> packing.shifts[actor]) & LOCAL_MASK
-            key |= (state & packing.budget_mask) << LOCAL_BITS
             kind: Literal["receive", "move"] = "receive" if trigger >= 0 else "move"
-            for name, step, (delta, emitted, kept) in answers.ask(trigger, key):
-                new = (state + delta + (self.fold(observed | emitted) if emitted else 0)) | kept
+            for name, step, delta in answers.ask(trigger, packing.cache_key(state, actor)):
+                new = self.applied(state, delta)
                 found.append((Action(kind, actor, name, source, message, step), new))
         for fault, sign, price in self._network_faults(state):
             for number, _ in network:
@@ -390,25 +385,16 @@ class System(Model[int]):
 
     def _network(self, state: int) -> list[tuple[int, int]]:
         """Return (number, copies) for each in-flight envelope."""
-        network, width = state >> self.packing.network, self.packing.width
-        counted = (
-            (number, (network >> number * width) & ((1 << width) - 1))
-            for number in range(len(self._envelopes))
-        )
-        return [(number, copies) for number, copies in counted if copies]
+        width = self.packing.width
+        return [(bit // width, copies) for bit, _, copies in self.packing.changes(0, state)]
 
     # --- helpers ----------------------------------------------------------------------------------
 
-    def _network_faults(self, state: int) -> list[tuple[Literal["lose", "duplicate"], int, int]]:
-        """Return the affordable network faults, each as (kind, change in copies, price)."""
-        possible: list[tuple[Literal["lose", "duplicate"], int, int]] = []
-        if self.bounds["loss"] and (price := self.packing.price(("loss",), state)) is not None:
-            possible.append(("lose", -1, price))
-        if self.bounds["duplicate"]:
-            price = self.packing.price(("duplicate",), state)
-            if price is not None:
-                possible.append(("duplicate", 1, price))
-        return possible
+    def _network_faults(self, state: int) -> Iterator[tuple[NetworkFault, int, int]]:
+        """Yield the affordable network faults, each as (kind, change in copies, price)."""
+        for kind, bound, change in self._faults:
+            if (price := self.packing.price((bound,), state)) is not None:
+                yield kind, change, price
 
     def fold(self, key: int) -> int:
         """Return the delta that applies events to the observer.

@@ -176,5 +176,5 @@ def remark(search: "_Search[Any]") -> tuple[float, str]:
     copies_max = model.packing.copies_max if isinstance(model, System) else 1
     below = missed_below(search.unique, copies_max)
     words = f"1e{ceil(log10(below))}" if 0 < below < 1 else f"{below:g}"
-    phrase = f"identified by {BITS}-bit fingerprints, probability of a missed state < {words}"
+    phrase = f", identified by {BITS}-bit fingerprints, probability of a missed state < {words}"
     return below, phrase

@@ -20,7 +20,7 @@ from dataclasses import fields, is_dataclass
 from enum import Enum
 from functools import cache
 from hashlib import blake2b
-from typing import Any, Protocol
+from typing import Any
 
 import msgspec
 
@@ -42,12 +42,12 @@ NUMBERS_MAX = 1 << 23
 """Below this many interned values, the difference of two states determines that of each field."""
 
 
-class Fingerprints(Protocol):
-    """Computes fingerprints for the states of one model."""
+class Fingerprints:
+    """Fingerprints of states that are plain values: the digest of their encoding."""
 
     def of(self, state: Any) -> int:
         """Return the fingerprint of `state`, an int below 2**128."""
-        ...
+        return digest(b"state", state)
 
     def after(self, state: Any, fingerprint: int, following: Any) -> int:
         """Return the fingerprint of `following`, given its predecessor and that state's
@@ -55,12 +55,12 @@ class Fingerprints(Protocol):
 
         `following` must come directly from `successors`, and not be canonicalised.
         """
-        ...
+        return self.of(following)
 
 
-def fingerprints(model: Model[Any]) -> Fingerprints:
+def fingerprints(model: Model[Any]) -> "Fingerprints | SystemFingerprints":
     """Return the fingerprint functions for the states of `model`."""
-    return SystemFingerprints(model) if isinstance(model, System) else ValueFingerprints()
+    return SystemFingerprints(model) if isinstance(model, System) else Fingerprints()
 
 
 def missed_below(states: int, copies_max: int = 1) -> float:
@@ -73,16 +73,6 @@ def missed_below(states: int, copies_max: int = 1) -> float:
     return min(1.0, states * (states - 1) / 2 * max(1, copies_max) / float(1 << BITS))
 
 
-class ValueFingerprints:
-    """Fingerprints of states that are plain values: the digest of their encoding."""
-
-    def of(self, state: Any) -> int:
-        return digest(b"state", state)
-
-    def after(self, state: Any, fingerprint: int, following: Any) -> int:
-        return digest(b"state", following)
-
-
 class SystemFingerprints:
     """Fingerprints of packed states. Each interned value is digested once."""
 
@@ -91,7 +81,7 @@ class SystemFingerprints:
         self._system = system
         self._budget_mask = packing.budget_mask
         self._budget_bits = packing.budget_mask.bit_length()
-        self._budgets: dict[int, int] = {}
+        self._of_budget = cache(lambda budget: digest(b"left", tuple(packing.left(budget).items())))
         actors = zip(packing.shifts, system._locals, strict=True)
         self._fields: list[tuple[int, InternTable, list[int], bytes]] = [
             (shift, numbers, [], b"place %d" % actor)
@@ -109,11 +99,10 @@ class SystemFingerprints:
     def of(self, state: int) -> int:
         packing = self._system.packing
         total = self._of_budget(state & self._budget_mask)
-        for field in self._fields:
-            number = (state >> field[0]) & LOCAL_MASK
-            digests = field[2]
+        for shift, numbers, digests, what in self._fields:
+            number = (state >> shift) & LOCAL_MASK
             if number >= len(digests):
-                self._digest(field)
+                digests += [digest(what, value) for value in numbers.values[len(digests) :]]
             total += digests[number]
         network, width, envelopes = state >> packing.network, packing.width, self._envelopes
         ones = (1 << width) - 1
@@ -167,17 +156,6 @@ class SystemFingerprints:
             self._count = 0
         return new
 
-    def _of_budget(self, budget: int) -> int:
-        known = self._budgets.get(budget)
-        if known is None:
-            left = tuple(self._system.packing.left(budget).items())
-            known = self._budgets[budget] = digest(b"left", left)
-        return known
-
-    def _digest(self, field: tuple[int, InternTable, list[int], bytes]) -> None:
-        _, numbers, digests, what = field
-        digests += [digest(what, value) for value in numbers.values[len(digests) :]]
-
 
 # --- values ---------------------------------------------------------------------------------------
 
@@ -208,13 +186,11 @@ def _encode(value: Any, add: Callable[[bytes], None]) -> None:
         add(b"i%d;" % value)
     elif kind is str:
         text = value.encode("utf-8", "surrogatepass")
-        add(b"s%d:" % len(text))
-        add(text)
+        add(b"s%d:%s" % (len(text), text))
     elif value is None or kind is bool:
         add(_CONSTANTS[value])
     elif kind is bytes:
-        add(b"b%d:" % len(value))
-        add(value)
+        add(b"b%d:%s" % (len(value), value))
     elif isinstance(value, msgspec.Struct):
         items = msgspec.structs.astuple(value)
         add(b"S%s%d:" % (_name(kind), len(items)))
@@ -228,9 +204,7 @@ def _encode(value: Any, add: Callable[[bytes], None]) -> None:
             _encode(item, add)
     elif kind is Set or kind is frozenset:
         members = sorted(map(encode, value._items if kind is Set else value))
-        add(b"%s%d:" % (b"E" if kind is Set else b"e", len(members)))
-        for member in members:
-            add(member)
+        add(b"%s%d:%s" % (b"E" if kind is Set else b"e", len(members), b"".join(members)))
     else:
         _encode_rare(value, kind, add)
 

@@ -9,6 +9,7 @@ layer to be spread evenly.
 
 from collections import Counter
 from collections.abc import Callable
+from functools import cache
 from itertools import combinations
 from typing import Any
 
@@ -36,32 +37,16 @@ def owner_of(model: Model[Any], fields: Fields, processes: int) -> Callable[[Any
     packing = model.packing
     shifts = (*packing.shifts, packing.observer)
     numbers = (*model._locals, model._observed)
-    shares: list[list[int]] = [[] for _ in fields]
 
-    def learn() -> None:
-        for field, share in zip(fields, shares, strict=True):
-            new = numbers[field].values[len(share) :]
-            share += [digest(b"owner %d" % field, value) % processes for value in new]
+    def share_of(field: int) -> Callable[[int], int]:
+        shift, values = shifts[field], numbers[field].values
+        share = cache(lambda number: digest(b"owner %d" % field, values[number]) % processes)
+        return lambda state: share(state >> shift & LOCAL_MASK)
 
-    if len(fields) == 1:
-        (shift,), (share,) = [shifts[field] for field in fields], shares
-
-        def owner(state: int) -> int:
-            try:
-                return share[(state >> shift) & LOCAL_MASK]
-            except IndexError:
-                learn()
-                return share[(state >> shift) & LOCAL_MASK]
-
-        return owner
-
-    def owner_by_all(state: int) -> int:
-        if any(len(n) > len(s) for n, s in zip((numbers[f] for f in fields), shares, strict=True)):
-            learn()
-        pairs = zip(fields, shares, strict=True)
-        return sum(s[(state >> shifts[f]) & LOCAL_MASK] for f, s in pairs) % processes
-
-    return owner_by_all
+    shares = list(map(share_of, fields))
+    if len(shares) == 1:
+        return shares[0]
+    return lambda state: sum([share(state) for share in shares]) % processes
 
 
 def choose(model: Model[Any], processes: int) -> Fields:

@@ -14,9 +14,9 @@ import signal
 import socket
 import subprocess
 import threading
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
-from functools import partial
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cached_property, partial
 from multiprocessing.connection import Connection, wait
 from time import monotonic
 from typing import Any
@@ -26,23 +26,17 @@ from joblib import wrap_non_picklable_objects
 
 from concur._internal.children import child_command
 from concur._internal.parallel import unwinding
-from concur._internal.plural import counted
 from concur.errors import BadInput, whole
-from concur.verify.budget import SHOW_EVERY_S, Budget, Meter, Progress, StoppedBy
+from concur.verify.budget import Budget, Meter, Progress
 from concur.verify.engine.system import System
-from concur.verify.exploration import (
-    Exploration,
-    Trace,
-    conclude,
-    coverage,
-    reconstruct,
-)
+from concur.verify.exploration import Exploration
 from concur.verify.explore import explore
 from concur.verify.large.fingerprints import fingerprints
 from concur.verify.large.owners import choose
 from concur.verify.large.partition import NO_PARENT, Done, Failed, Found, Halted, Hello, serve
 from concur.verify.large.state_exchange import exchange
 from concur.verify.model import Model
+from concur.verify.search import BaseSearch, Stop
 
 PROCESSES_MAX = 256
 POLL_EVERY_S = 0.05
@@ -86,81 +80,60 @@ def explore_parallel(
     model = make() if model is None else model
     if processes == 1:
         return explore(model, "breadth-first", budget, symmetry, progress, deadlock)
-    search = _Search(make, model, processes, budget, progress, symmetry, deadlock)
-    search.run()
-    return search.result()
+    symmetry = symmetry and model.symmetric and not isinstance(model, System)
+    search = _Search(model, processes, Meter(budget, progress, "breadth-first"), symmetry)
+    make = wrap_non_picklable_objects(partial(make), keep_wrapper=False)  # it may be a class
+    search.run(Hello(make, 0, processes, Budget(bytes=budget.bytes), symmetry, deadlock, ()))
+    return search.exploration("breadth-first", search.visited())
 
 
-class _Stop(Exception):
-    """Ends the search before the state space is exhausted."""
+class Coordinator(BaseSearch):
+    """A search whose states are in other processes. Its paths consist of fingerprints."""
+
+    @cached_property
+    def fingerprint(self) -> Callable[[Any], int]:
+        return fingerprints(self.model).of
+
+    def stands_for(self, item: int, state: Any) -> bool:
+        return item == self.fingerprint(self.model.canonical(state) if self.symmetry else state)
 
 
-class _Search:
-    def __init__(
-        self,
-        make: Make,
-        model: Model[Any],
-        processes: int,
-        budget: Budget,
-        progress: Callable[[Progress], None] | None,
-        symmetry: bool,
-        deadlock: bool,
-    ) -> None:
-        self.model = model
-        self.budget = budget
-        self.processes = processes
-        self.exchange = exchange(model)
-        self.symmetry = symmetry and model.symmetric and not isinstance(model, System)
+class _Search(Coordinator):
+    def __init__(self, model: Model[Any], processes: int, meter: Meter, symmetry: bool) -> None:
+        super().__init__(model, meter, symmetry)
         # The coordinator limits the time and the total states; each worker limits its own memory.
-        theirs = Budget(bytes=budget.bytes)
-        self.hello = Hello(
-            make=wrap_non_picklable_objects(partial(make), keep_wrapper=False),  # may be a class
-            number=0,
-            processes=processes,
-            budget=theirs,
-            symmetry=self.symmetry,
-            deadlock=deadlock,
-            fields=(),
-        )
-        self.meter = Meter(budget, None)
-        self.progress = progress
-        self.reported_at = self.meter.begin
+        meter.budget = msgspec.structs.replace(meter.budget, bytes=None)
+        self.processes = processes
         self.interrupted = False
         self.parts = [Done(0, 0, 0)] * processes
-        self.depth = 0
-        self.complete = -1
-        self.exhausted = False
-        self.stopped_by: StoppedBy = ""
-        self.violation: tuple[Found, int] | None = None
-        self.examples: dict[str, tuple[Found, int]] = {}
-        self.trace: Trace = ()
-        self.example_traces: dict[str, Trace] = {}
+        self.violating: tuple[Found, int] | None = None  # with the number of its worker
+        self.witnesses: dict[str, tuple[Found, int]] = {}
 
     # --- the search -------------------------------------------------------------------------------
 
-    def run(self) -> None:
+    def run(self, hello: Hello) -> None:
         with unwinding(), _interrupts(self.interrupt), _workers(self.processes) as workers:
             try:
-                try:
-                    self.configure(workers)
+                with suppress(Stop):
+                    self.configure(workers, hello)
                     self.layers(workers)
-                except _Stop:
-                    pass
-                else:
                     self.exhausted = True
                 if self.stopped_by:
                     self.halt(workers)
                 self.learn(workers)
-                self.trace = self.path(workers, self.violation)
-                self.example_traces = {
-                    claim: self.path(workers, found) for claim, found in self.examples.items()
-                }
+                for claim, witness in self.witnesses.items():
+                    self.examples[claim] = self.path_to(workers, *witness)
+                    del self.pending[claim]
+                if self.violating is not None and not self.stopped_by:
+                    self.path = self.path_to(workers, *self.violating)
+                    self.violation = self.violating[0].name, self.violating[0].why
             except KeyboardInterrupt:  # the second Ctrl-C
                 self.stopped_by = "interrupted"
                 self.exhausted = False
             except (WorkerLost, BrokenPipeError, ConnectionResetError):
                 self.stopped_by = self.stopped_by or "lost process"
                 self.exhausted = False
+        self.count()
 
     def interrupt(self) -> None:
         """Handle Ctrl-C: stop between messages the first time, and immediately the second time."""
@@ -168,11 +141,11 @@ class _Search:
             raise KeyboardInterrupt
         self.interrupted = True
 
-    def configure(self, workers: "list[Connection]") -> None:
+    def configure(self, workers: "list[Connection]", hello: Hello) -> None:
         replace, fields = msgspec.structs.replace, choose(self.model, self.processes)
         for number, connection in enumerate(workers):
             try:
-                connection.send(replace(self.hello, number=number, fields=fields))
+                connection.send(replace(hello, number=number, fields=fields))
             except OSError:
                 raise WorkerLost from None
             except Exception as error:
@@ -200,30 +173,27 @@ class _Search:
             (found, number) for number, part in enumerate(done) for found in part.witnesses
         ]
         for found, number in sorted(witnesses, key=lambda pair: pair[0].fingerprint):
-            self.examples.setdefault(found.name, (found, number))
-        if violation and self.violation is None:
-            self.violation = min(violation, key=lambda pair: pair[0].fingerprint)
+            self.witnesses.setdefault(found.name, (found, number))
+        if violation and self.violating is None:
+            self.violating = min(violation, key=lambda pair: pair[0].fingerprint)
         # A deadlock is found during "expand", but the layer is still settled and checked.
-        if self.violation is not None and name != "expand":
+        if self.violating is not None and name != "expand":
             if name == "settle" and any(part.queue for part in done):
                 self.depth += 1
-            raise _Stop
+            raise Stop
         self.check()
 
     def answers(self, workers: "list[Connection]") -> list[Done]:
         """Wait for every worker's reply, while forwarding batches and enforcing the budget."""
         answers: dict[int, Done] = {}
-        numbers = {id(connection): number for number, connection in enumerate(workers)}
         while len(answers) < len(workers):
             for ready in wait(workers, POLL_EVERY_S):
                 assert isinstance(ready, Connection)
-                number = numbers[id(ready)]
+                number = workers.index(ready)
                 message = _receive(ready)
                 if isinstance(message, Done):
                     answers[number] = self.parts[number] = message
-                    if message.stopped_by:
-                        self.stopped_by = message.stopped_by
-                        raise _Stop
+                    self.stop_if(message.stopped_by)
                 elif isinstance(message, Progress):
                     self.parts[number] = Done(message.states, message.transitions, message.queue)
                 else:
@@ -231,25 +201,14 @@ class _Search:
             self.check()
         return [answers[number] for number in range(len(workers))]
 
+    def count(self) -> None:
+        self.unique = sum(part.unique for part in self.parts)
+        self.transitions = sum(part.transitions for part in self.parts)
+
     def check(self) -> None:
-        seconds, budget = self.meter.seconds, self.budget
-        states = sum(part.unique for part in self.parts)
-        if self.interrupted:
-            self.stopped_by = "interrupted"
-        elif budget.seconds is not None and seconds >= budget.seconds:
-            self.stopped_by = "seconds"
-        elif budget.states is not None and states > budget.states:
-            self.stopped_by = "states"
-        if self.stopped_by:
-            raise _Stop
-        now = self.meter.begin + seconds
-        if self.progress is not None and now - self.reported_at >= SHOW_EVERY_S:
-            self.reported_at = now
-            transitions = sum(part.transitions for part in self.parts)
-            queue = sum(part.queue for part in self.parts)
-            self.progress(
-                Progress(states, transitions, queue, self.depth, seconds, "breadth-first")
-            )
+        self.count()
+        counts = self.unique, self.transitions, sum(part.queue for part in self.parts), self.depth
+        self.stop_if("interrupted" if self.interrupted else self.meter.exceeded(0, *counts))
 
     def halt(self, workers: "list[Connection]") -> None:
         """Stop all workers and collect their counts. Raise Lost if that takes too long."""
@@ -274,11 +233,8 @@ class _Search:
 
     # --- the result -------------------------------------------------------------------------------
 
-    def path(self, workers: "list[Connection]", last: "tuple[Found, int] | None") -> Trace:
-        """Return the trace to a state by following the predecessor links across workers."""
-        if last is None:
-            return ()
-        found, number = last
+    def path_to(self, workers: "list[Connection]", found: Found, number: int) -> list[int]:
+        """Return the path to a state by following the predecessor links across workers."""
         before = found.at * self.processes + number
         path: list[int] = []
         while before != NO_PARENT:
@@ -286,48 +242,14 @@ class _Search:
             workers[number].send(("state", at))
             fingerprint, before = _receive(workers[number])
             path.append(fingerprint)
-        return follow(self.model, path[::-1], self.symmetry)
+        return path[::-1]
 
     def learn(self, workers: "list[Connection]") -> None:
         """Intern the values of all workers in `model`, so that the caller can inspect them."""
+        values = exchange(self.model)
         for number, connection in enumerate(workers):
             connection.send(("definitions",))
-            self.exchange.learn(number, _receive(connection))
-
-    def result(self) -> Exploration:
-        violation = None
-        if self.violation is not None and not self.stopped_by:
-            violation = self.violation[0].name, self.violation[0].why
-        missing = [claim for claim in self.model.sometimes if claim not in self.examples]
-        verdict, name, reason = conclude(violation, self.exhausted, missing)
-        unique = sum(part.unique for part in self.parts)
-        found = f"{counted(unique, 'state')} of {self.model.name}, depth {self.depth}"
-        if self.symmetry:
-            found += ", symmetric states counted once"
-        return Exploration(
-            model=self.model.name,
-            strategy="breadth-first",
-            symmetry=self.symmetry,
-            unique_states=unique,
-            transitions=sum(part.transitions for part in self.parts),
-            depth=self.depth,
-            exhausted=self.exhausted,
-            verdict=verdict,
-            property=name,
-            reason=reason,
-            trace=self.trace,
-            examples=self.example_traces,
-            seconds=self.meter.seconds,
-            stopped_by=self.stopped_by,
-            covered=coverage(found, self.exhausted, self.stopped_by, self.complete),
-        )
-
-
-def follow(model: Model[Any], path: Sequence[int], symmetry: bool = False) -> Trace:
-    """Return the trace of `model` through the states with the fingerprints in `path`."""
-    of = fingerprints(model).of
-    key = (lambda state: of(model.canonical(state))) if symmetry else of
-    return reconstruct(model, path, key, "a worker's model has different steps")
+            values.learn(number, _receive(connection))
 
 
 # --- processes ------------------------------------------------------------------------------------

@@ -19,7 +19,7 @@ import os
 import signal
 import threading
 from array import array
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from itertools import islice
 from multiprocessing.connection import Connection
 from queue import SimpleQueue
@@ -29,7 +29,7 @@ import msgspec
 from joblib import wrap_non_picklable_objects
 
 from concur.errors import ConcurError
-from concur.verify.budget import Budget, Meter, Progress, StoppedBy
+from concur.verify.budget import Budget, Meter, StoppedBy
 from concur.verify.exploration import DEADLOCK
 from concur.verify.large.fingerprints import fingerprints
 from concur.verify.large.owners import Fields, owner_of
@@ -96,24 +96,18 @@ class Failed(msgspec.Struct, frozen=True):
 
 
 class _Halt(Exception):
-    def __init__(self, stopped_by: StoppedBy) -> None:
-        super().__init__(stopped_by)
-        self.stopped_by = stopped_by
+    """Ends a command early. Its argument is the `StoppedBy`."""
 
 
 class Partition:
-    """The states of worker `hello.number`. Batches for peers go through `send(peer, batch)`."""
+    """The states of worker `hello.number`, and its `connection` to the coordinator."""
 
-    def __init__(
-        self,
-        hello: Hello,
-        send: Callable[[int, Batch], None],
-        progress: Callable[[Progress], None],
-    ) -> None:
+    def __init__(self, hello: Hello, connection: Connection) -> None:
         self.model: Model[Any] = hello.make()
         self.number, self.processes = hello.number, hello.processes
         self.symmetry, self.deadlock = hello.symmetry, hello.deadlock
-        self.send = send
+        self.connection = connection
+        self.commands: SimpleQueue[Any] = SimpleQueue()
         self.fingerprints = fingerprints(self.model)
         self.owner = owner_of(self.model, hello.fields, hello.processes)
         self.exchange = exchange(self.model)
@@ -130,8 +124,54 @@ class Partition:
         self.violation: Found | None = None
         self.witnesses: dict[str, Found] = {}
         self.stop = False
-        self.meter = Meter(hello.budget, progress)
+        self.meter = Meter(hello.budget, connection.send)
         self.steps = 0
+
+    def serve(self) -> None:
+        threading.Thread(target=self.read, daemon=True).start()
+        while True:
+            command, *arguments = self.commands.get()
+            if command == "error":
+                raise arguments[0]
+            if command == "state":
+                self.connection.send(self.state(*arguments))
+            elif command == "definitions":
+                self.connection.send(self.exchange.definitions(-1))
+            elif command == "halted":
+                self.connection.send(Halted(self.done("interrupted")))
+            else:
+                self.connection.send(self.execute(command))
+
+    def execute(self, command: str) -> Done:
+        """Run a command of the search. New states count only once their layer is settled."""
+        try:
+            getattr(self, command)()
+        except _Halt as halt:
+            return self.done(*halt.args)
+        except MemoryError:
+            return self.done("memory")
+        if command == "expand":
+            return msgspec.structs.replace(self.done(), violation=self.deadlock_found)
+        witnesses = tuple(self.witnesses.values())
+        for claim in self.witnesses:
+            del self.pending[claim]
+        self.witnesses = {}
+        return msgspec.structs.replace(self.done(), violation=self.violation, witnesses=witnesses)
+
+    def read(self) -> None:
+        while True:
+            try:
+                message = self.connection.recv()
+            except (EOFError, OSError):
+                os._exit(1)  # the coordinator has gone
+            except Exception as error:
+                message = "error", error
+            if isinstance(message, Batch):
+                self.inbox.append(message)
+            elif message == ("stop",):
+                self.stop = True
+            else:
+                self.commands.put(message)
 
     # --- commands ---------------------------------------------------------------------------------
 
@@ -206,10 +246,6 @@ class Partition:
             if self.stop or self.steps >= self.meter.next_check:
                 self._check_budget(len(self.following))
 
-    def halted(self) -> None:
-        """Acknowledge that the search has stopped."""
-        raise _Halt("interrupted")
-
     def state(self, at: int) -> tuple[int, int]:
         """Return the fingerprint and the predecessor link of the state with index `at`."""
         return self.fingerprints.of(next(islice(self.seen, at, None))), self.before[at]
@@ -235,34 +271,20 @@ class Partition:
                 self.witnesses[claim] = _least(self.witnesses.get(claim), found)
 
     def _post(self, peer: int, box: "Box") -> None:
-        states, before = box
-        definitions = self.exchange.definitions(peer)
-        self.send(peer, Batch(self.number, definitions, self.exchange.encode(peer, states), before))
+        definitions, states = self.exchange.definitions(peer), self.exchange.encode(peer, box[0])
+        self.connection.send(("to", peer))
+        self.connection.send(Batch(self.number, definitions, states, box[1]))
 
     def _check_budget(self, queue: int) -> None:
         """Raise _Halt if the coordinator has requested a stop or the budget is exceeded."""
         if self.stop:
             raise _Halt("interrupted")
-        states = len(self.seen)
-        exceeded = self.meter.exceeded(self.steps, states, self.transitions, queue, 0)
-        if exceeded:
+        if exceeded := self.meter.exceeded(self.steps, len(self.seen), self.transitions, queue, 0):
             raise _Halt(exceeded)
 
     def done(self, stopped_by: StoppedBy = "") -> Done:
         """Return the current counts."""
         return Done(len(self.seen), self.transitions, len(self.following), stopped_by)
-
-    def found(self, command: str) -> tuple[Found | None, tuple[Found, ...]]:
-        """Return the violation and the witnesses. New states count only once the layer is
-        settled.
-        """
-        if command == "expand":
-            return self.deadlock_found, ()
-        witnesses = tuple(self.witnesses.values())
-        for claim in self.witnesses:
-            del self.pending[claim]
-        self.witnesses = {}
-        return self.violation, witnesses
 
 
 Box = tuple[list[Any], "array[int]"]
@@ -273,72 +295,12 @@ def _least(one: Found | None, other: Found) -> Found:
     return other if one is None or other.fingerprint < one.fingerprint else one
 
 
-class _Channel:
-    """A worker's connection to the coordinator, and its command loop."""
-
-    def __init__(self, connection: Connection) -> None:
-        self.connection = connection
-        self.commands: SimpleQueue[Any] = SimpleQueue()
-        self.partition: Partition | None = None
-
-    def serve(self) -> None:
-        hello: Hello = self.connection.recv()
-        partition = self.partition = Partition(hello, self.post, self.connection.send)
-        threading.Thread(target=self.read, args=(partition,), daemon=True).start()
-        while True:
-            command, *arguments = self.commands.get()
-            if command == "error":
-                raise arguments[0]
-            if command == "state":
-                self.connection.send(partition.state(*arguments))
-            elif command == "definitions":
-                self.connection.send(partition.exchange.definitions(-1))
-            else:
-                self.execute(partition, command)
-
-    def execute(self, partition: Partition, command: str) -> None:
-        stopped_by: StoppedBy = ""
-        try:
-            getattr(partition, command)()
-        except _Halt as halt:
-            stopped_by = halt.stopped_by
-        except MemoryError:
-            stopped_by = "memory"
-        done = partition.done(stopped_by)
-        if command == "halted":
-            self.connection.send(Halted(done))
-            return
-        if not stopped_by:
-            violation, witnesses = partition.found(command)
-            done = msgspec.structs.replace(done, violation=violation, witnesses=witnesses)
-        self.connection.send(done)
-
-    def read(self, partition: Partition) -> None:
-        while True:
-            try:
-                message = self.connection.recv()
-            except (EOFError, OSError):
-                os._exit(1)  # the coordinator has gone
-            except Exception as error:
-                message = "error", error
-            if isinstance(message, Batch):
-                partition.inbox.append(message)
-            elif message == ("stop",):
-                partition.stop = True
-            else:
-                self.commands.put(message)
-
-    def post(self, peer: int, batch: Batch) -> None:
-        self.connection.send(("to", peer))
-        self.connection.send(batch)
-
-
 def serve(descriptor: int) -> None:
     """Run a worker on the socket `descriptor`. This function never returns."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the coordinator handles Ctrl-C
     connection = Connection(descriptor)
     try:
-        _Channel(connection).serve()
+        Partition(connection.recv(), connection).serve()
     except (EOFError, OSError):
         pass
     except Exception as error:

@@ -5,7 +5,7 @@ sends the definition of each number to each peer once. After that, states travel
 receiver replaces the sender's numbers with its own.
 """
 
-from typing import Any, NamedTuple
+from typing import Any
 
 from joblib import wrap_non_picklable_objects
 
@@ -17,14 +17,6 @@ CHUNK_BITS = 60
 """The number of bits of a state that are translated in one lookup."""
 CHUNKS_MAX = 1 << 18
 """The cache size for the translations of one chunk."""
-
-
-class Definitions(NamedTuple):
-    """The values of the sender's numbers, starting at the first that the receiver does not know."""
-
-    locals: list[list[Any]]
-    observed: list[Any]
-    envelopes: list[Any]
 
 
 class Exchange:
@@ -70,10 +62,7 @@ class Chunk:
         added, rest = 0, chunk
         for width, adds in self.fields:
             number = rest & (1 << width) - 1
-            if not self.counts:
-                added += adds[number]
-            elif number:
-                added += adds[0] * number
+            added += adds[0] * number if self.counts else adds[number]
             rest >>= width
         if len(self.known) >= CHUNKS_MAX:
             self.known.clear()
@@ -99,7 +88,7 @@ class SystemExchange(Exchange):
         if not any(new):
             return None
         self._counts[peer] = [at + len(values) for at, values in zip(counts, new, strict=True)]
-        return wrap_non_picklable_objects(Definitions(new[:-2], new[-2], new[-1]), False)
+        return wrap_non_picklable_objects(new, keep_wrapper=False)
 
     def learn(self, peer: int, definitions: Any) -> None:
         if definitions is None:
@@ -111,12 +100,11 @@ class SystemExchange(Exchange):
             for table in self._tables[peer]:
                 self._field(peer, LOCAL_BITS, table, counts=False)
         tables = self._tables[peer]
-        for table, numbers, values, shift in zip(
-            tables, system._locals, definitions.locals, packing.shifts, strict=False
-        ):
-            table += [numbers.number(value) << shift for value in values]
-        tables[-1] += [system._observe(value) << packing.observer for value in definitions.observed]
-        for source, target, message in definitions.envelopes:
+        *locals, observed, envelopes = definitions
+        for actor, (numbers, shift) in enumerate(zip(system._locals, packing.shifts, strict=True)):
+            tables[actor] += [numbers.number(value) << shift for value in locals[actor]]
+        tables[-1] += [system._observe(value) << packing.observer for value in observed]
+        for source, target, message in envelopes:
             (number,) = system.answers.count(source, ((target, message),), {})
             self._field(peer, packing.width, [packing.copy(number)], counts=True)
 

@@ -233,15 +233,13 @@ def live(
             never.append(f"a step of {fair.name!r}")
             problem = f"fairness {fair.name!r} matches no explored step that changes the state"
             warnings.warn(problem, InputWarning, stacklevel=2)
-    found = f"{counted(len(graph.states), 'state')} of {model.name}, " + (
-        f"weak fairness of {', '.join(fair.name for fair in fairness)}"
-        if fairness
-        else "no fairness assumed"
-    )
+    names = tuple(fair.name for fair in fairness)
+    assumed = f"weak fairness of {', '.join(names)}" if names else "no fairness assumed"
+    found = f"{counted(len(graph.states), 'state')} of {model.name}, {assumed}"
     return Liveness(
         model=model.name,
         claim=claim.name,
-        fairness=tuple([fair.name for fair in fairness]),
+        fairness=names,
         verdict="violated" if lasso is not None else "holds" if holds else "unknown",
         exhausted=exhausted,
         unique_states=len(graph.states),

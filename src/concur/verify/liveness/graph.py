@@ -1,4 +1,4 @@
-"""The graph of a model's reachable states, stored in arrays, and its strongly connected components.
+"""The graph of a model's reachable states, stored in arrays.
 
 States are numbered in breadth-first order. The edges of state `n` are numbered from `begin[n]` up
 to `begin[n + 1]`, and `targets` holds the state that each leads to. If the budget runs out, the
@@ -7,7 +7,7 @@ states numbered `expanded` and above have unknown successors.
 
 from array import array
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from concur.verify.budget import Meter, StoppedBy
@@ -81,19 +81,13 @@ class Graph(Generic[S]):
         return steps[edge - self.begin[source]][0]
 
     def _build(self, meter: Meter) -> StoppedBy:
-        for state in self.model.initial():
-            number = self._number(state, NONE, 0)
-            if number not in self.initial:
-                self.initial.append(number)
-        at = 0
-        while at < len(self.states):
+        self.initial += (self._number(s, NONE, 0) for s in dict.fromkeys(self.model.initial()))
+        for at, depth in enumerate(self.depths):  # it grows as states are expanded
             if at >= meter.next_check or len(self.states) > meter.states_max:
-                queue, depth = len(self.states) - at, self.depths[at]
-                stop = meter.exceeded(at, len(self.states), len(self.targets), queue, depth)
-                if stop:
+                queue = len(self.states) - at
+                if stop := meter.exceeded(at, len(self.states), len(self.targets), queue, depth):
                     return stop
             self._expand(at)
-            at += 1
         return ""
 
     def _expand(self, at: int) -> None:
@@ -122,52 +116,3 @@ class Graph(Generic[S]):
             self.depths.append(depth)
             self._numbers[state] = number
         return number
-
-
-def components(graph: Graph[Any], inside: Callable[[int], bool]) -> Iterator[list[int]]:
-    """Yield the strongly connected components of the states that are `inside` (Tarjan 1972).
-
-    The search is iterative. Unexpanded states are treated as having no successors.
-    """
-    index = array("q", [NONE]) * len(graph.states)
-    low = array("q", [0]) * len(graph.states)
-    is_open = bytearray(len(graph.states))
-    opened: list[int] = []
-    count = 0
-    for root in range(graph.expanded):
-        if index[root] != NONE or not inside(root):
-            continue
-        path: list[tuple[int, Iterator[int]]] = []
-        entering = root
-        while True:
-            if entering != NONE:
-                index[entering] = low[entering] = count
-                count += 1
-                opened.append(entering)
-                is_open[entering] = True
-                edges = graph.edges(entering) if entering < graph.expanded else range(0)
-                path.append((entering, iter(edges)))
-                entering = NONE
-            state, left = path[-1]
-            for edge in left:
-                target = graph.targets[edge]
-                if not inside(target):
-                    continue
-                if index[target] == NONE:
-                    entering = target
-                    break
-                if is_open[target]:
-                    low[state] = min(low[state], index[target])
-            else:
-                path.pop()
-                if path:
-                    before = path[-1][0]
-                    low[before] = min(low[before], low[state])
-                if low[state] == index[state]:
-                    component: list[int] = []
-                    while not component or component[-1] != state:
-                        component.append(opened.pop())
-                        is_open[component[-1]] = False
-                    yield component
-                if not path:
-                    break

@@ -6,10 +6,11 @@ infinitely often, and meet every fairness condition. Runs may stutter, so a sing
 """
 
 from array import array
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
-from concur.verify.liveness.graph import NONE, Graph, components
+from concur._internal.graphs import components, shortest_path
+from concur.verify.liveness.graph import NONE, Graph
 
 COMPONENTS_MAX = 20
 """How many of the nearest components are tried for the shortest lasso."""
@@ -105,12 +106,15 @@ class _Search:
 
     def candidates(self) -> list[list[int]]:
         """Return the components that hold a fair violating run, each sorted by distance."""
-        found = []
-        for component in components(self.graph, lambda state: self.distance[state] != NONE):
-            if self._is_fair_violation(component):
-                component.sort(key=lambda state: (self.distance[state], state))
-                found.append(component)
-        return found
+        graph, distance = self.graph, self.distance
+
+        def successors(state: int) -> list[int]:
+            targets = graph.targets[graph.begin[state] : graph.begin[state + 1]]
+            return [target for target in targets if distance[target] != NONE]
+
+        roots = (state for state in range(graph.expanded) if distance[state] != NONE)
+        found = filter(self._is_fair_violation, components(roots, successors))
+        return [sorted(states, key=lambda state: (distance[state], state)) for states in found]
 
     def _is_fair_violation(self, component: list[int]) -> bool:
         """Return whether a run that cycles through all of `component` is fair and violating."""
@@ -173,24 +177,12 @@ class _Search:
 
     def _shortest(self, start: int, members: set[int], goal: Callable[[int], bool]) -> list[int]:
         """Return the shortest path from `start` whose last edge satisfies `goal`."""
-        graph = self.graph
-        last_edge: dict[int, int] = {}
-        layer = [start]
-        while layer:
-            following = []
-            for state in layer:
-                for edge in graph.edges(state):
-                    target = graph.targets[edge]
-                    if target not in members:
-                        continue
-                    if goal(edge):
-                        path = [edge]
-                        while state != start:
-                            path.append(last_edge[state])
-                            state = graph.source(path[-1])
-                        return path[::-1]
-                    if target != start and target not in last_edge:
-                        last_edge[target] = edge
-                        following.append(target)
-            layer = following
-        raise AssertionError("a component is not strongly connected")
+
+        def edges(state: int) -> Iterator[tuple[int, int, int]]:
+            for edge in self.graph.edges(state):
+                if (target := self.graph.targets[edge]) in members:
+                    yield NONE if goal(edge) else target, edge, 1
+
+        path = shortest_path([start], edges, NONE.__eq__)
+        assert path, "a component is not strongly connected"
+        return path

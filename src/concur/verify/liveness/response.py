@@ -30,7 +30,7 @@ long as timers.
 * *Operators* issue no further admin commands. Those already issued may proceed.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Literal
 
 import msgspec
@@ -44,11 +44,9 @@ from concur.verify.exploration import Strategy
 from concur.verify.explore import explore
 from concur.verify.liveness.stable_run import ResponseTime, Schedule, StableRunner
 from concur.verify.liveness.stable_steps import Failure, StepCache
-from concur.verify.model import Model
 from concur.verify.nodes.clocks import CLOCK_NEEDS
-from concur.verify.nodes.histories import Checker
 from concur.verify.nodes.host import Host, HostState
-from concur.verify.nodes.node_system import NodeSystem
+from concur.verify.nodes.node_system import NodeSystem, SystemView
 from concur.verify.scenario import Scenario
 from concur.verify.walks.phases import PhaseGuide
 from concur.verify.walks.walk import walk
@@ -214,15 +212,13 @@ def responds(
     )
 
 
-class Responding(Model[int]):
+class Responding(SystemView):
     """A scenario's model, with the added invariant that all commands will be answered."""
 
     def __init__(self, scenario: Scenario, rings_max: int = RINGS_MAX) -> None:
         self.scenario = scenario
-        self.system = timed(scenario.system())
-        self.name = self.system.name
+        super().__init__(timed(scenario.system()))
         checker = self.system.observer
-        assert isinstance(checker, Checker)
         self.tolerance, self.tiers = checker.state_loss_max, checker.tiers
         self.hosts = [host for host in self.system.behaviours if isinstance(host, Host)]
         cache = StepCache(self.hosts)
@@ -233,18 +229,6 @@ class Responding(Model[int]):
         """The combinations of local states from which all commands are known to be answered."""
         self.slowest = ResponseTime(0, 0)
         self.failed: tuple[tuple[HostState, ...], StableRunner] | None = None
-
-    def initial(self) -> Iterable[int]:
-        return self.system.initial()
-
-    def successors(self, state: int) -> list[int]:
-        return self.system.successors(state)
-
-    def steps(self, state: int) -> Iterable[tuple[str, int]]:
-        return self.system.steps(state)
-
-    def show(self, state: int) -> str:
-        return self.system.show(state)
 
     def broken(self, state: int) -> tuple[str, str] | None:
         violation = self.system.broken(state)

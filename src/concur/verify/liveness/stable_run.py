@@ -22,6 +22,7 @@ run moves from one such *quiescent* state to the next. Results are cached by qui
 runs that meet share the rest of their work.
 """
 
+import functools
 from collections import deque
 from collections.abc import Sequence
 from typing import Any, NamedTuple
@@ -92,7 +93,7 @@ class StableRunner:
         ]
         self.known: dict[Quiescent, ResponseTime] = {}
         self.trace: list[str] | None = None
-        self._steps: list[dict[tuple[int, Any, int], LocalStep]] = [{} for _ in hosts]
+        self._step = functools.cache(self._timed)
 
     # --- runs -------------------------------------------------------------------------------------
 
@@ -119,14 +120,10 @@ class StableRunner:
                 break
             if quiescent in visited:
                 since, loop_start = visited[quiescent]
-                reason = (
-                    f"the run loops forever, with {counted(len(path) - since, 'timeout')} a cycle"
-                )
-                failure = Failure(ANSWERED, reason, loop_start)
-                break
+                cycle = counted(len(path) - since, "timeout")
+                return Failure(ANSWERED, f"the run loops forever, with {cycle} a cycle", loop_start)
             if len(path) >= self.rings_max:
-                failure = self._too_late(span_ns)
-                break
+                return self._too_late(span_ns)
             visited[quiescent] = len(path), len(trace or ())
             before = quiescent
             quiescent, after_ns, failure = self._fire_next_timer(quiescent, span_ns)
@@ -213,10 +210,7 @@ class StableRunner:
     def _apply(
         self, place: int, locals: list[int], messages: deque[int], event: Any
     ) -> Failure | None:
-        trigger = locals[place], event, locals[-1]
-        step = self._steps[place].get(trigger)
-        if step is None:
-            step = self._steps[place][trigger] = self._timed(place, *trigger)
+        step = self._step(place, locals[place], event, locals[-1])
         locals[place], locals[-1] = step.local, step.choices
         messages.extend(step.sends)
         return step.failure

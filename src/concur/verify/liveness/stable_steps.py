@@ -7,6 +7,7 @@ uptime or jitter only if the step read them.
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import cache
 from typing import Any, NamedTuple
 
 import msgspec
@@ -79,8 +80,10 @@ class StepCache:
         self.messages = InternTable("post-fault messages", NUMBERS_MAX)
         self.locals: list[list[Local]] = [[] for _ in hosts]
         self._known: list[dict[Local, int]] = [{} for _ in hosts]
-        self._later: list[dict[tuple[int, int], int]] = [{} for _ in hosts]
-        self._internal_actions: list[dict[int, InternalAction | None]] = [{} for _ in hosts]
+        self.later = cache(self._later)
+        self._internal_action = cache(
+            lambda at, core: internal_action(hosts[at], self.cores[at][core])
+        )
         self._begun: dict[tuple[int, int, bool], tuple[int, HostState]] = {}
         self._needs: dict[Trigger, tuple[bool, bool]] = {}
         self._steps: dict[tuple[Trigger, Any, Any], CoreStep] = {}
@@ -143,24 +146,23 @@ class StepCache:
         place, core, event, choices = trigger
         host = self.hosts[place]
         state: HostState = self.cores[place][core]
-        is_timeout = False
+        context = StableContext(host, state, rank, choices, uptimes)
+        is_timeout = not isinstance(event, int) and event[0] == TIMEOUT
         if isinstance(event, int):
             packet: Packet = self.messages[event][2]
             root, _, path = packet.to.partition("/")
-            delivery = Deliver(packet.source, packet.message, path)
-            act: Callable[[StepContext], None] = _stepping(host.topology.places[root][1], delivery)
-        elif event[0] == TIMEOUT:
-            is_timeout = True
+            at = host.topology.places[root][1]
+            context.step(at, Deliver(packet.source, packet.message, path))
+        elif is_timeout:
             at, (path, name) = event[1:]
-            act = _stepping(at, Timer(name, path))
+            context.step(at, Timer(name, path))
         elif event[0] == INVOKE:
             assert isinstance(host, ClientHost)
-            state = msgspec.structs.replace(state, asked=state.asked + 1, waits=True)
-            act = _stepping(0, Invoke(state.asked, host.bodies[state.asked - 1]))
+            context.state = msgspec.structs.replace(state, asked=event[1], waits=True)
+            context.in_flight = [event[1]]
+            context.step(0, Invoke(event[1], host.bodies[state.asked]))
         else:
-            act = INTERNAL_ACTIONS[event[0]](event[1])
-        context = StableContext(host, state, rank, choices, uptimes)
-        act(context)
+            INTERNAL_ACTIONS[event[0]](context, event[1])
         step = context.outcome()
         core_step = CoreStep(
             self.cores[place].number(step.state),
@@ -171,28 +173,19 @@ class StepCache:
         )
         return core_step, context.reads_time, context.draws
 
-    def later(self, place: int, number: int, after_ns: int) -> int:
+    def _later(self, place: int, number: int, after_ns: int) -> int:
         """Return the id of a host's state after `after_ns` have passed without an event."""
-        known = self._later[place]
-        later = known.get((number, after_ns))
-        if later is None:
-            core, uptimes, timers = self.locals[place][number]
-            if not self.state(place, number).down:
-                timed = self.hosts[place].tells_time
-                uptimes = tuple(
-                    [u + after_ns if t else u for u, t in zip(uptimes, timed, strict=True)]
-                )
-                timers = tuple([(timer, wait - after_ns) for timer, wait in timers])
-            later = known[number, after_ns] = self.local(place, Local(core, uptimes, timers))
-        return later
+        if self.state(place, number).down:
+            return number
+        core, uptimes, timers = self.locals[place][number]
+        timed = self.hosts[place].tells_time
+        uptimes = tuple([u + after_ns if t else u for u, t in zip(uptimes, timed, strict=True)])
+        timers = tuple([(timer, wait - after_ns) for timer, wait in timers])
+        return self.local(place, Local(core, uptimes, timers))
 
     def internal_action(self, place: int, number: int) -> "InternalAction | None":
         """Return the next action that a host takes before time passes, or None."""
-        core = self.locals[place][number].core
-        known = self._internal_actions[place]
-        if core not in known:
-            known[core] = internal_action(self.hosts[place], self.cores[place][core])
-        return known[core]
+        return self._internal_action(place, self.locals[place][number].core)
 
 
 def failure_of(host: Host, step: Step, is_timeout: bool) -> Failure | None:
@@ -213,11 +206,11 @@ def failure_of(host: Host, step: Step, is_timeout: bool) -> Failure | None:
 InternalAction = tuple[str, int]
 TIMEOUT, INVOKE = "timeout", "invoke"
 
-INTERNAL_ACTIONS: dict[str, Callable[[int], Callable[[StepContext], None]]] = {
-    "hears its neighbour": lambda at: StepContext.deliver_local,
-    "snapshot saved": lambda at: lambda context: context.snapshot_saved(at),
-    "record synced": lambda at: lambda context: context.record_synced(at),
-    "turn ends": lambda at: lambda context: context.end_turn(at),
+INTERNAL_ACTIONS: dict[str, Callable[[StepContext, int], None]] = {
+    "hears its neighbour": lambda context, at: context.deliver_local(),
+    "snapshot saved": StepContext.snapshot_saved,
+    "record synced": StepContext.record_synced,
+    "turn ends": StepContext.end_turn,
 }
 
 
@@ -298,7 +291,3 @@ def by_deadline(timers: Iterable[tuple[ArmedTimer, int]]) -> tuple[tuple[ArmedTi
     if len(found) > 1:
         found.sort(key=lambda timer: (timer[1], timer[0][0], repr(timer[0][1])))
     return tuple(found)
-
-
-def _stepping(at: int, event: Any) -> Callable[[StepContext], None]:
-    return lambda context: context.step(at, event)

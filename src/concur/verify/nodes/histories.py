@@ -23,6 +23,8 @@ distinct history is checked once.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass, field
+from itertools import count
 from typing import Any
 
 import msgspec
@@ -94,6 +96,7 @@ def guarantee(consistency: str) -> str:
     return "linearizability" if consistency == "linearizable" else f"{consistency} consistency"
 
 
+@dataclass(eq=False)
 class Checker(Observer):
     """Checks the consistency of client histories, validity and the protocol's properties.
 
@@ -103,25 +106,17 @@ class Checker(Observer):
     observations in `reaches` are counted, each up to its number.
     """
 
-    def __init__(
-        self,
-        scripts: "dict[str, tuple[Any, ...]]",
-        machine: Machine[Any, Any],
-        properties: Sequence[Property],
-        state_loss_max: int,
-        consistency: str = "linearizable",
-        tiers: tuple[Tier, ...] = (),
-        reaches: dict[str, int] | None = None,
-    ) -> None:
-        self.scripts = scripts
-        self.machine = machine
-        self.properties = tuple(properties)
-        self.state_loss_max = state_loss_max
-        self.consistency = consistency
-        self.tiers = tiers
-        self.reaches = reaches or {}
-        self._clients = {id: at for at, id in enumerate(scripts)}
-        self._bodies = [[machine.encode(c) for c in script] for script in scripts.values()]
+    scripts: dict[str, tuple[Any, ...]]
+    machine: Machine[Any, Any]
+    properties: Sequence[Property]
+    state_loss_max: int
+    consistency: str = "linearizable"
+    tiers: tuple[Tier, ...] = ()
+    reaches: dict[str, int] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self._clients = {id: at for at, id in enumerate(self.scripts)}
+        self._bodies = [list(map(self.machine.encode, script)) for script in self.scripts.values()]
 
     def watches(self, observed: Observe) -> bool:
         """Return whether a property needs this observation. Fewer events mean fewer states."""
@@ -245,54 +240,33 @@ class Checker(Observer):
         history = History(self.machine.name)
         scripts = tuple(self.scripts.values())
         process = list(range(len(clients)))
-        fresh = len(clients)
-        completed = [0] * len(clients)
-        open: list[int | None] = [None] * len(clients)
-        time = 0
-        while True:
-            moved = False
-            for at, client in enumerate(clients):
-                begun = completed[at]
-                last = client.completed[begun] if begun < len(client.completed) else None
-                preceding = client.pending if last is None else last.preceding
-                if preceding is None:
-                    continue
-                command = scripts[at][begun]
-                number = open[at]
-                if number is None:
-                    if any(completed[o] < s for o, s in enumerate(preceding) if o != at):
-                        continue
-                    time += 1
-                    f, key, value = self.machine.event(command)
-                    open[at] = history.invoke(process[at], f, key, value, time)
-                    moved = True
-                elif last is not None and self._may_complete(clients, open, completed, at):
-                    time += 1
-                    self._complete(history, number, command, last, time)
-                    if last.type == INFO:
-                        process[at], fresh = fresh, fresh + 1
-                    completed[at], open[at] = begun + 1, None
-                    moved = True
-            if not moved:
-                return history
+        fresh, time = count(len(clients)), count(1)
+        open: dict[int, tuple[int, int]] = {}  # by client: its turn, and its number in `history`
 
-    def _may_complete(
-        self,
-        clients: tuple[ClientHistory, ...],
-        open: list[int | None],
-        completed: list[int],
-        at: int,
-    ) -> bool:
-        """Return whether all invocations that precede client `at`'s next completion are added."""
-        for other, client in enumerate(clients):
-            following = completed[other] + (open[other] is not None)
-            if following < len(client.completed):
-                preceding: Counts | None = client.completed[following].preceding
-            else:
-                preceding = client.pending if following == len(client.completed) else None
-            if preceding is not None and other != at and preceding[at] <= completed[at]:
-                return False
-        return True
+        def complete_up_to(counts: Sequence[int]) -> None:
+            for at, (turn, number) in sorted(open.items()):
+                if turn < counts[at]:
+                    last = clients[at].completed[turn]
+                    self._complete(history, number, scripts[at][turn], last, next(time))
+                    del open[at]
+                    if last.type == INFO:
+                        process[at] = next(fresh)
+
+        # The counts only grow during a run, so sorting by them orders the invocations.
+        calls = [
+            (preceding, at, turn)
+            for at, client in enumerate(clients)
+            for turn, preceding in enumerate(
+                [*(c.preceding for c in client.completed), client.pending]
+            )
+            if preceding is not None
+        ]
+        for preceding, at, turn in sorted(calls):
+            complete_up_to(preceding)
+            f, key, value = self.machine.event(scripts[at][turn])
+            open[at] = turn, history.invoke(process[at], f, key, value, next(time))
+        complete_up_to([len(client.completed) for client in clients])
+        return history
 
     def _complete(
         self, history: History, number: int, command: Any, last: Completion, time: int

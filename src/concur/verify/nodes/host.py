@@ -414,13 +414,8 @@ class Host(Behaviour):
         protocol, config = self.topology.protocol, self.topology.config
         stateful = self.name in (*config.universe, *tier_hosts(tiers_of(protocol, config)))
         forgets = stateful and loses_state(protocol.tags, wiped=wiped)
-        after = HostState(
-            slots,
-            incarnation=state.incarnation,
-            down=down,
-            wall=state.wall,
-            sent=state.sent,
-            heard=state.heard,
+        after = msgspec.structs.replace(
+            state, seats=slots, inbox=(), down=down, asked=0, waits=False
         )
         return after, (NodeEvent(self.name, LOST),) if forgets else ()
 

@@ -1,12 +1,11 @@
 """The model of a protocol: a `System` whose actors are hosts that run nodes."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator
 
-from concur.verify.engine.answers import Stays
-from concur.verify.engine.behaviour import Behaviour, Observer
 from concur.verify.engine.packing import LOCAL_MASK
 from concur.verify.engine.system import Action, System
 from concur.verify.exploration import Moment
+from concur.verify.model import Model
 from concur.verify.nodes.clocks import TIME, TimedPacking
 from concur.verify.nodes.histories import OK, Checker
 from concur.verify.nodes.prefix import play
@@ -24,30 +23,8 @@ class NodeSystem(System):
 
     layout = TimedPacking
 
-    def __init__(
-        self,
-        behaviours: Sequence[Behaviour],
-        observer: Observer,
-        bounds: Mapping[str, int],
-        *,
-        name: str,
-        loss: int,
-        duplication: int,
-        envelopes_max: int,
-        stays: Stays | None = None,
-        prologue: Sequence[str] = (),
-    ) -> None:
-        super().__init__(
-            behaviours,
-            observer,
-            bounds,
-            loss=loss,
-            duplication=duplication,
-            stays=stays,
-            name=name,
-            envelopes_max=envelopes_max,
-        )
-        self.prologue = tuple(prologue)
+    observer: Checker
+    prologue: tuple[str, ...] = ()
 
     def initial(self) -> Iterator[int]:
         for moments in self.beginnings():
@@ -76,11 +53,8 @@ class NodeSystem(System):
         return self._lose_copies(super().successors(state))
 
     def actions(self, state: int) -> list[tuple[Action, int]]:
-        if self.observed(state).out_of_scope:
-            return []
-        found = super().actions(state)
-        after = self._lose_copies([new for _, new in found])
-        return [(action, new) for (action, _), new in zip(found, after, strict=True)]
+        found = [] if self.ends(state) else super().actions(state)
+        return [(action, self.trimmed(new)) for action, new in found]
 
     def ends(self, state: int) -> bool:
         over: bool = self.observed(state).out_of_scope
@@ -118,7 +92,6 @@ class NodeSystem(System):
 
     def unanswered(self) -> list[str]:
         """Describe the commands that succeeded in no history seen so far."""
-        assert isinstance(self.observer, Checker)
         succeeded = {
             (number, position)
             for observed in self._observed.values
@@ -135,10 +108,29 @@ class NodeSystem(System):
 
     def exercised(self) -> bool:
         """Return whether some run seen so far has reached the point of the scenario."""
-        assert isinstance(self.observer, Checker)
         reached = map(self.observer.is_exercised, self._observed.values)
         return self.all_answered() and (not self.observer.reaches or any(reached))
 
     def histories(self) -> int:
         """Return the number of distinct observer states."""
         return len(self._observed)
+
+
+class SystemView(Model[int]):
+    """A model with the states and steps of `system`. A subclass decides what is `broken`."""
+
+    def __init__(self, system: NodeSystem) -> None:
+        self.name = system.name
+        self.system = system
+
+    def initial(self) -> Iterable[int]:
+        return self.system.initial()
+
+    def successors(self, state: int) -> list[int]:
+        return self.system.successors(state)
+
+    def steps(self, state: int) -> Iterable[tuple[str, int]]:
+        return self.system.steps(state)
+
+    def show(self, state: int) -> str:
+        return self.system.show(state)

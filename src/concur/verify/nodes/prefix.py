@@ -45,7 +45,7 @@ def play(system: "NodeSystem", state: int, prologue: Sequence[str]) -> list[Mome
 
 
 def _take_event(system: "NodeSystem", state: int, entry: str, where: str) -> Moment:
-    options = [(system.label(action), after) for action, after in system.actions(state)]
+    options = system.steps(state)
     matches = [option for option in options if option[0] == entry]
     matches = matches or [option for option in options if entry in option[0]]
     if len({system.refilled(after) for _, after in matches}) != 1:

@@ -318,13 +318,10 @@ class NodeSlot:
         before = self.before
         if self._node is None and self.image is None:
             return before
-        image = before.image
-        if self.image is not None:
-            image = Map(self.image.items())
         node = self.node.snapshot()
         after = type(before)(
             node,
-            image,
+            before.image if self.image is None else Map(self.image.items()),
             tuple(sorted(self.saved.items())) if self.saved else (),
             tuple(self.saving),
             tuple(sorted(self.timers.items(), key=repr)),

@@ -5,16 +5,15 @@ value, because properties depend on nothing else.
 """
 
 from collections.abc import Callable
-from time import perf_counter
 
 import msgspec
 
 from concur.verify.budget import Budget, Meter, Progress
 from concur.verify.exploration import Verdict
-from concur.verify.reductions.interchangeable import symmetry_of
 from concur.verify.reductions.reduced import REDUCTIONS, SATURATION, Search
 from concur.verify.reductions.saturation import Saturation, saturable
 from concur.verify.scenario import Scenario
+from concur.verify.verify import modelled
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
@@ -87,10 +86,7 @@ def cross_check(
     rows: list[Row] = []
     plain: set[tuple[object, ...]] | None = None
     for reductions in ((), *((name,) for name in REDUCTIONS), REDUCTIONS):
-        system = scenario.system()
-        if "symmetry" in reductions and (symmetry := symmetry_of(scenario, system)) is not None:
-            symmetry.apply()
-        begin = perf_counter()
+        system, _ = modelled(scenario, reductions)
         search: Search | Saturation
         if reductions == (SATURATION,):
             if not saturable(system):
@@ -113,7 +109,7 @@ def cross_check(
                 property=result.property,
                 unique_states=result.unique_states,
                 transitions=result.transitions,
-                seconds=perf_counter() - begin,
+                seconds=result.seconds,
                 combinations=len(reached),
                 lost=len(plain - reached) if compared else 0,
                 added=len(reached - plain) if compared and not result.symmetry else 0,

@@ -15,6 +15,7 @@ from collections.abc import Callable
 
 from concur.verify.engine.answers import TransitionCache
 from concur.verify.engine.interning import same
+from concur.verify.engine.packing import bits
 
 Masks = list[list[int]]
 """By actor and local state number: a mask of the counters of dead messages."""
@@ -67,9 +68,7 @@ class DeadMessages:
             for after in leads_to.get(number, ()):
                 alive[number] |= alive[after]
             unknown = addressed & ~alive[number] & ~idle.get(number, 0)
-            while unknown:
-                low = unknown & -unknown
-                unknown ^= low
+            for low in (1 << bit for bit in bits(unknown)):
                 if self._has_effect(actor, number, low):
                     effects[number] = effects.get(number, 0) | low
                     alive[number] |= low

@@ -7,11 +7,11 @@ interchangeable together with those values, provided that the state machine only
 values, as the key-value store does for put and cas.
 """
 
-from collections.abc import Iterator
 from typing import Any
 
 import msgspec
 
+from concur._internal.plural import listed
 from concur.base import Circumstances
 from concur.machines import KeyValue
 from concur.machines.kv import Append, Cas, Put
@@ -108,15 +108,12 @@ def _values(command: Any) -> tuple[Any, ...]:
 
 
 def _renamed(command: Any, values: Exchange) -> Any:
-    fields: tuple[str, ...] = ()
-    if isinstance(command, Put | Cas):
-        fields = ("value",) if isinstance(command, Put) else ("old", "new")
-    changed: Iterator[tuple[str, Any]] = ((field, getattr(command, field)) for field in fields)
-    texts = {field: values.get(v, v) for field, v in changed if type(v) is str}
+    fields = ("value",) if isinstance(command, Put) else ("old", "new")
+    pairs = zip(fields, _values(command), strict=False)
+    texts = {field: values.get(v, v) for field, v in pairs if type(v) is str}
     return msgspec.structs.replace(command, **texts)
 
 
 def _listed(names: list[str], scripts: Scripts) -> str:
-    text = f"{', '.join(names[:-1])} and {names[-1]}"
     own = any(scripts.get(name) != scripts.get(names[0]) for name in names)
-    return f"{text} with their values" if own else text
+    return listed(names) + " with their values" * own

@@ -25,18 +25,20 @@ Messages of different clients commute like any others. Commuting client operatio
 of their own: sleep sets and the absence of times in histories provide it.
 """
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Any, Literal, get_args
 
 from concur._internal.plural import counted
 from concur.errors import BadInput
-from concur.verify.budget import Budget, Meter, Progress, StoppedBy
+from concur.verify.budget import Budget, Meter, Progress
 from concur.verify.engine.interning import TooMany
 from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK
 from concur.verify.engine.system import System
-from concur.verify.exploration import Exploration, Inconsistent, Moment, Trace, conclude, coverage
+from concur.verify.exploration import Exploration, Moment
 from concur.verify.reductions.dead import DeadMessages, Masks, OutOfTime
+from concur.verify.search import BaseSearch, path_to
 
 Reduction = Literal["dead messages", "dominated states", "sleep sets", "symmetry", "saturation"]
 REDUCTIONS: tuple[Reduction, ...] = get_args(Reduction)
@@ -55,10 +57,6 @@ COMPARED_MAX = 16
 Layer = list[tuple[int, int]]
 """The states of one depth, each with the events to wake in it, or 0 to expand it fully."""
 Visit = Callable[[int, int, int | None], None]
-
-
-class _Stop(Exception):
-    """Ends the search before the state space is exhausted."""
 
 
 class _Restart(Exception):
@@ -84,13 +82,12 @@ def explore_reduced(
     return search.result()
 
 
-class Search:
+class Search(BaseSearch):
     """One reduced search. After `run`, `outcomes` and `result` return its results."""
 
     def __init__(self, system: System, reductions: Collection[Reduction], meter: Meter) -> None:
+        super().__init__(system, meter, "symmetry" in reductions and system.symmetric)
         self.system = system
-        self.meter = meter
-        self.symmetry = "symmetry" in reductions and system.symmetric
         self.reductions = tuple(
             name
             for name in REDUCTIONS
@@ -105,13 +102,8 @@ class Search:
             self.dead = DeadMessages(system.answers, lambda: meter.timed_out)
         self.masks: Masks = [[] for _ in system.behaviours]
         self.update_at = FIRST_UPDATE
-        self.expanded = 0  # summed over all restarts
         self.most = (0, 0, 0)
         """(states, transitions, depth) of the largest abandoned attempt."""
-        self.exhausted = False
-        self.stopped_by: StoppedBy = ""
-        self.violation: tuple[str, str] | None = None
-        self.path: list[int] = []
         self.begin()
 
     def begin(self) -> None:
@@ -127,33 +119,24 @@ class Search:
         self.waiting: set[int] = set()
         """The states that have not been expanded yet."""
         self.transitions = self.depth = 0
-        self.complete = -1
         self.pending = dict(self.system.sometimes)
-        self.examples: dict[str, list[int]] = {}
+        self.examples = {}
 
     # --- the search -------------------------------------------------------------------------------
 
     def run(self) -> None:
-        try:
-            while True:
+        with self.until_stopped():
+            while not self.exhausted:
                 try:
                     self.begin()
                     self.layers()
                     self.update_dead()
-                    break
+                    self.exhausted = True
                 except _Restart:
                     seen = len(self.parents), self.transitions, self.depth
                     self.most = max(self.most, seen)
-        except _Stop:
-            return
-        except OutOfTime:
-            self.stopped_by = "seconds"
-        except KeyboardInterrupt:
-            self.stopped_by = "interrupted"
-        except MemoryError:
-            self.stopped_by = "memory"
-        else:
-            self.exhausted = True
+                except OutOfTime:
+                    self.stop_if("seconds")
 
     def update_dead(self, mid_search: bool = False) -> None:
         """Recompute the dead messages.
@@ -187,7 +170,6 @@ class Search:
             layer = following.copy()
             following.clear()
             expanded = self.expand(layer, visit, expanded)
-            self.complete = self.depth
             if following:
                 self.depth += 1
 
@@ -259,7 +241,7 @@ class Search:
             waiting.add(state)
             following.append((state, 0))
             if self.pending or system.any_broken:
-                self.check_state(state)
+                self.check_reached(state)
 
         return visit
 
@@ -354,13 +336,8 @@ class Search:
                 self.transitions += 1
                 visit(trimmed(new), 0, state)
             if self.expanded >= meter.next_check or len(parents) > meter.states_max:
-                queue = len(waiting)
-                stopped_by = meter.exceeded(
-                    self.expanded, len(parents), self.transitions, queue, self.depth
-                )
-                if stopped_by:
-                    self.stopped_by = stopped_by
-                    raise _Stop
+                counts = self.expanded, len(parents), self.transitions
+                self.stop_if(meter.exceeded(*counts, len(waiting), self.depth))
             if expanded >= self.update_at and self.dead is not None:
                 self.update_at *= UPDATE_FACTOR
                 self.update_dead(mid_search=True)
@@ -377,23 +354,11 @@ class Search:
 
     # --- properties -------------------------------------------------------------------------------
 
-    def check_state(self, state: int) -> None:
-        violation = self.system.broken(state)
-        if violation is not None:
+    def check_reached(self, state: int) -> None:
+        if self.system.broken(state) is not None:
             with suppress(OutOfTime):
                 self.update_dead()  # a wrongly removed message might hide a shorter trace
-            self.violation = violation
-            self.path = self.path_to(state)
-            raise _Stop
-        for claim in [claim for claim, holds in self.pending.items() if holds(state)]:
-            del self.pending[claim]
-            self.examples[claim] = self.path_to(state)
-
-    def path_to(self, state: int) -> list[int]:
-        path: list[int] = [state]
-        while (parent := self.parents[path[-1]]) is not None:
-            path.append(parent)
-        return path[::-1]
+        self.check_state(state, partial(path_to, self.parents))
 
     # --- the result -------------------------------------------------------------------------------
 
@@ -415,62 +380,21 @@ class Search:
 
     def result(self) -> Exploration:
         seen = len(self.parents), self.transitions, self.depth
-        states, transitions, depth = max(self.most, seen) if self.stopped_by else seen
-        trace, violation = self.trace(self.path), self.violation
-        if violation and self.symmetry:  # the reason must use the trace's names
-            violation = self.system.broken(trace[-1].state) or violation
-        verdict, name, reason = conclude(violation, self.exhausted, self.pending)
-        return Exploration(
-            model=self.system.name,
-            strategy="breadth-first",
-            symmetry=self.symmetry,
-            unique_states=states,
-            transitions=transitions,
-            depth=depth,
-            exhausted=self.exhausted,
-            verdict=verdict,
-            property=name,
-            reason=reason,
-            trace=trace,
-            examples={claim: self.trace(path) for claim, path in self.examples.items()},
-            seconds=self.meter.seconds,
-            stopped_by=self.stopped_by,
-            covered=self.covered(states, depth),
-            reductions=self.reductions,
+        self.unique, self.transitions, self.depth = (
+            max(self.most, seen) if self.stopped_by else seen
         )
-
-    def covered(self, states: int, depth: int) -> str:
-        found = f"{counted(states, 'state')} of {self.system.name}, depth {depth}"
+        found = f"{counted(self.unique, 'state')} of {self.system.name}, depth {self.depth}"
         if self.reductions:
             found += f", reduced by {', '.join(self.reductions)}"
-        return coverage(found, self.exhausted, self.stopped_by)
+        return self.exploration("breadth-first", found, reductions=self.reductions)
 
-    def trace(self, path: list[int]) -> Trace:
-        """Return a concrete trace whose states cover those of `path`, up to renaming.
+    def stands_for(self, item: int, state: int) -> bool:
+        """Return whether a concrete state covers a stored one, up to renaming."""
+        key, covers = self.system.packing.key, self.system.packing.covers
+        images = self.system.orbit(state) if self.symmetry else (state,)
+        return any(key(image) == key(item) and covers(image, item) for image in images)
 
-        The trace ends early if the messages that the reduction removed would exceed
-        `envelopes_max`.
-        """
-        system, packing = self.system, self.system.packing
-        moments: list[Moment] = []
-        for target in path:
-            options: Iterable[tuple[str, int]]
-            try:
-                if moments:
-                    options = system.steps(moments[-1].state)
-                else:
-                    options = [("", state) for state in system.initial()]
-            except TooMany:
-                break
-            for label, state in options:
-                images = system.orbit(state) if self.symmetry else (state,)
-                if any(
-                    packing.key(image) == packing.key(target) and packing.covers(image, target)
-                    for image in images
-                ):
-                    moments.append(Moment(label, state))
-                    break
-            else:
-                where = f"after {moments[-1].label!r}" if moments else "in the initial state"
-                raise Inconsistent(f"{system.name}: no step matches the reduced path {where}")
-        return tuple(moments)
+    def moments(self, path: list[int]) -> Iterator[Moment]:
+        """End the trace early if the messages that were removed would exceed `envelopes_max`."""
+        with suppress(TooMany):
+            yield from super().moments(path)

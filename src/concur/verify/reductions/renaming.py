@@ -14,7 +14,8 @@ These tuples are sorted again by the new names, as the protocol would have sorte
 """
 
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import cache
 from typing import Any
 
 import msgspec
@@ -27,7 +28,7 @@ from concur.machines import Machine
 from concur.parts.transfer import Incoming, Outgoing, SnapshotChunk
 from concur.values import Map, Set
 from concur.verify.engine.interning import same
-from concur.verify.nodes.histories import CheckerState
+from concur.verify.nodes.histories import CheckerState, ClientHistory, Completion
 from concur.verify.nodes.host import HostState, SlotState
 
 
@@ -51,7 +52,7 @@ class Renaming:
         words = "|".join(map(re.escape, moved))
         self._ids = re.compile(rf"(?<![0-9A-Za-z_])(?:{words})(?![0-9A-Za-z_])") if moved else None
         self._texts: dict[str, str] = {}
-        self._bytes: dict[bytes, bytes] = {}
+        self.encoded = cache(self._encoded)
 
     def value(self, value: Any) -> Any:
         """Return `value` renamed. Most values without any affected name are returned as they
@@ -77,12 +78,6 @@ class Renaming:
                 known = self._ids.sub(lambda found: self.names[found[0]], text)
             known = self._texts[text] = text if known is None else known
         return text if known == text else known
-
-    def encoded(self, data: bytes) -> bytes:
-        known = self._bytes.get(data)
-        if known is None:
-            known = self._bytes[data] = self._encoded(data)
-        return known
 
     def _encoded(self, data: bytes) -> bytes:
         try:
@@ -161,17 +156,13 @@ class Renaming:
     def host(self, state: HostState, nodes: Iterable[type[Any]]) -> HostState:
         """Rename the state of a host, given the classes of its nodes."""
         after = tuple(self._slot(slot, node) for slot, node in zip(state.slots, nodes, strict=True))
-        fields = {
-            field: self.value(getattr(state, field))
-            for field in HostState.__struct_fields__
-            if field != "seats"
-        }
-        return HostState(after, **fields)
+        return HostState(after, **self._fields_after_first(state))
+
+    def _fields_after_first(self, value: msgspec.Struct) -> dict[str, Any]:
+        return {field: self.value(getattr(value, field)) for field in value.__struct_fields__[1:]}
 
     def _slot(self, slot: SlotState, node: type[Any]) -> SlotState:
-        fields = {
-            field: self.value(getattr(slot, field)) for field in SlotState.__struct_fields__[1:]
-        }
+        fields = self._fields_after_first(slot)
         timers = fields["timers"]
         if timers is not slot.timers:
             fields["timers"] = tuple(sorted(timers, key=repr))
@@ -193,33 +184,19 @@ class Renaming:
 
     def checker_state(self, value: CheckerState, clients: tuple[str, ...]) -> CheckerState:
         """Rename the observer's value. `clients` are the client ids in the observer's order."""
-        places = [clients.index(self.names.get(id, id)) for id in clients]
+        origins = {self.names.get(id, id): at for at, id in enumerate(clients)}
 
-        def moved(of: tuple[Any, ...]) -> tuple[Any, ...]:
-            after = list(of)
-            for at, item in zip(places, of, strict=True):
-                after[at] = item
-            return tuple(after)
+        def moved(of: Sequence[Any]) -> tuple[Any, ...]:
+            return tuple([of[origins[id]] for id in clients])
+
+        def completion(end: Completion) -> Completion:
+            return Completion(moved(end.preceding), end.type, self.encoded(end.result))
 
         known = [
-            msgspec.structs.replace(
-                client,
-                completed=tuple(
-                    msgspec.structs.replace(
-                        end, preceding=moved(end.preceding), result=self.encoded(end.result)
-                    )
-                    for end in client.completed
-                ),
-                pending=None if client.pending is None else moved(client.pending),
-            )
-            for client in value.clients
+            ClientHistory(tuple(map(completion, one.completed)), one.pending and moved(one.pending))
+            for one in value.clients
         ]
-        others = {
-            field: self.value(getattr(value, field))
-            for field in CheckerState.__struct_fields__
-            if field != "clients"
-        }
-        return CheckerState(clients=moved(tuple(known)), **others)
+        return CheckerState(moved(known), **self._fields_after_first(value))
 
 
 def _unchanged(renaming: Renaming, value: Any) -> Any:
@@ -229,7 +206,7 @@ def _unchanged(renaming: Renaming, value: Any) -> Any:
 _KINDS: dict[type, Callable[[Renaming, Any], Any]] = {
     **dict.fromkeys((int, bool, float, type(None)), _unchanged),
     str: Renaming.text,
-    bytes: Renaming.encoded,
+    bytes: lambda renaming, data: renaming.encoded(data),
     tuple: Renaming._tuple,
     Set: Renaming._set,
     Map: Renaming._map,
@@ -258,23 +235,19 @@ def difference(one: Any, other: Any, where: str = "") -> str:
     """Describe the first difference between two values, or return "" if they are equal."""
     if type(one) is type(other):
         if isinstance(one, msgspec.Struct):
-            for field in type(one).__struct_fields__:
-                there = f"{where}.{field}" if where else field
-                found = difference(getattr(one, field), getattr(other, field), there)
-                if found:
-                    return found
-            return ""
+            paths = (f"{where}.{field}".lstrip(".") for field in one.__struct_fields__)
+            return _first(msgspec.structs.astuple(one), msgspec.structs.astuple(other), paths)
         if isinstance(one, Map | Set | Log):
             return difference(_items(one), _items(other), where)
         if isinstance(one, tuple) and len(one) == len(other):
-            for at, (mine, theirs) in enumerate(zip(one, other, strict=True)):
-                found = difference(mine, theirs, f"{where}[{at}]")
-                if found:
-                    return found
-            return ""
+            return _first(one, other, (f"{where}[{at}]" for at in range(len(one))))
         if one == other:
             return ""
     return f"{where or 'the value'} is {one!r}, not {other!r}"
+
+
+def _first(mine: Iterable[Any], theirs: Iterable[Any], paths: Iterable[str]) -> str:
+    return next(filter(None, map(difference, mine, theirs, paths)), "")
 
 
 def _items(value: Any) -> tuple[Any, ...]:
@@ -285,11 +258,6 @@ def difference_of_hosts(one: HostState, other: HostState, nodes: Iterable[type[A
     """Return the `difference` between two host states, using the nodes' field names."""
     for at, node in enumerate(nodes):
         mine, theirs = one.slots[at].node, other.slots[at].node
-        if mine is not None and theirs is not None:
-            for field, (a, b) in zip(
-                node.fields_, zip(mine[0], theirs[0], strict=True), strict=True
-            ):
-                found = difference(a, b, field)
-                if found:
-                    return found
+        if mine and theirs and (found := _first(mine[0], theirs[0], node.fields_)):
+            return found
     return difference(one, other)

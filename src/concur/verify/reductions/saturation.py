@@ -23,9 +23,12 @@ search that drops copies beyond `envelopes_max`; a property that holds here also
 """
 
 from collections.abc import Callable
+from functools import cache
 from typing import Any
 
-from concur.verify.budget import Budget, Meter, Progress, StoppedBy
+from msgspec.structs import replace
+
+from concur.verify.budget import Budget, Meter, Progress
 from concur.verify.engine.packing import LOCAL_BITS
 from concur.verify.engine.system import System
 from concur.verify.exploration import Exploration
@@ -33,6 +36,7 @@ from concur.verify.reductions.outbox import Outboxes, Outcome
 from concur.verify.reductions.reduced import SATURATION
 from concur.verify.reductions.sets import Node, NodeBuilder, Sets
 from concur.verify.reductions.widened import Widened
+from concur.verify.search import BaseSearch, Stop
 
 
 def saturable(system: System) -> bool:
@@ -47,25 +51,18 @@ attempt runs `RESTART_FACTOR` times as long.
 RESTART_FACTOR = 4
 
 
-class _Stop(Exception):
-    """Ends the search before the fixed point is reached."""
-
-
 class _Restart(Exception):
     """Restarts the search with the outboxes widened so far."""
 
 
-class Saturation:
+class Saturation(BaseSearch):
     """One saturation of a `saturable` system. After `run`, `result` returns the result."""
 
     def __init__(self, system: System, meter: Meter, outboxes: type[Outboxes] = Widened) -> None:
+        super().__init__(system, meter)
         self.system = system
-        self.meter = meter
         self.levels = len(system.behaviours)
         self.steps = 0
-        self.exhausted = False
-        self.stopped_by: StoppedBy = ""
-        self.violation: tuple[str, str] | None = None
         self.begin(outboxes(system))
 
     def begin(self, outboxes: Outboxes) -> None:
@@ -80,31 +77,26 @@ class Saturation:
         self.all = 0
         """The set of all states, once the fixed point is reached."""
         self._finished: dict[tuple[int, tuple[str, ...], int], int] = {}
-        self._senders: dict[tuple[int, int], int] = {}
-        self._offers: dict[int, int] = {}
+        self._where_sent = cache(self._states_with)
+        self._offered = cache(self._messages_in)
 
     def run(self) -> None:
         restart_after = RESTART_AFTER
-        while not self.exhausted:
-            self._restart_at = self.steps + restart_after
-            try:
-                self.all = self.saturate(0, self._initial_set(), 0)
-                self.exhausted = True
-            except _Restart:
-                restart_after *= RESTART_FACTOR
-                self.outboxes.restart()
-                self.begin(self.outboxes)
-            except _Stop:
-                if self.violation is None or type(self.outboxes) is Outboxes:
-                    return
-                self.violation = None  # may be spurious: widening mixes different runs
-                self.begin(Outboxes(self.system))
-            except KeyboardInterrupt:
-                self.stopped_by = "interrupted"
-                return
-            except MemoryError:
-                self.stopped_by = "memory"
-                return
+        with self.until_stopped():
+            while not self.exhausted:
+                self._restart_at = self.steps + restart_after
+                try:
+                    self.all = self.saturate(0, self._initial_set(), 0)
+                    self.exhausted = True
+                except _Restart:
+                    restart_after *= RESTART_FACTOR
+                    self.outboxes.restart()
+                    self.begin(self.outboxes)
+                except Stop:
+                    if self.violation is None or type(self.outboxes) is Outboxes:
+                        return
+                    self.violation = None  # may be spurious: widening mixes different runs
+                    self.begin(Outboxes(self.system))
 
     def saturate(self, actor: int, begin: int, from_above: int) -> int:
         """Return the closure of the set `begin` under the steps of the actors from this level down.
@@ -187,41 +179,28 @@ class Saturation:
         if outcome.emitted:
             observed = state >> packing.observer
             state += system.fold(observed << LOCAL_BITS | outcome.emitted)
-            if system.any_broken and (violation := system.broken(state)) is not None:
-                self.violation = violation
-                raise _Stop
+            self.check_invariants(state, lambda _: [])
         return None if system.ends(state) else state
 
-    def _where_sent(self, actor: int, before: int, message: int) -> int:
+    def _states_with(self, actor: int, before: int, message: int) -> int:
         """Return the states of `before` in which a lower actor has sent `message`."""
-        if not before:
-            return 0
-        known = self._senders.get((before, message))
-        if known is None:
-            values, nodes = self.outboxes.values[actor], self.sets.nodes[before]
-            found: Node = {}
-            for value, below in nodes.items():
-                if actor < self.outboxes.sources[message]:
-                    below = self._where_sent(actor + 1, below, message)
-                elif not values[value].sent >> message & 1:
-                    continue
-                if below:
-                    found[value] = below
-            known = self._senders[before, message] = self.sets.node(found)
-        return known
+        values, nodes = self.outboxes.values[actor], self.sets.nodes[before]
+        found: Node = {}
+        for value, below in nodes.items():
+            if actor < self.outboxes.sources[message]:
+                below = self._where_sent(actor + 1, below, message)
+            elif not values[value].sent >> message & 1:
+                continue
+            if below:
+                found[value] = below
+        return self.sets.node(found)
 
-    def _offered(self, actor: int, states: int) -> int:
+    def _messages_in(self, actor: int, states: int) -> int:
         """Return a mask of the messages sent from this level down in any of `states`."""
-        if not states or actor == self.levels:
-            return 0
-        known = self._offers.get(states)
-        if known is None:
-            known = 0
-            values = self.outboxes.values[actor]
-            for value, below in self.sets.nodes[states].items():
-                known |= values[value].sent | self._offered(actor + 1, below)
-            self._offers[states] = known
-        return known
+        sent = 0
+        for value, below in self.sets.nodes[states].items():  # a leaf has none
+            sent |= self.outboxes.values[actor][value].sent | self._offered(actor + 1, below)
+        return sent
 
     def _leaf_dominated(self, one: int, other: int) -> bool:
         """Return whether `one` has the observer value of `other` and no more of any budget."""
@@ -233,10 +212,7 @@ class Saturation:
     def _initial_set(self) -> int:
         packing, begin = self.system.packing, 0
         for state in self.system.initial():
-            violation = self.system.broken(state)
-            if violation is not None:
-                self.violation = violation
-                raise _Stop
+            self.check_invariants(state, lambda _: [])
             if self.system.ends(state):
                 continue
             observed = state >> packing.observer & (1 << LOCAL_BITS) - 1
@@ -253,10 +229,7 @@ class Saturation:
         self.steps += 1
         if self.steps >= self.meter.next_check:
             made = len(self.sets.nodes) + sum(map(len, self.outboxes.values))
-            stopped_by = self.meter.exceeded(self.steps, made, self.steps, 0, 0)
-            if stopped_by:
-                self.stopped_by = stopped_by
-                raise _Stop
+            self.stop_if(self.meter.exceeded(self.steps, made, self.steps, 0, 0))
         if self.outboxes.replaced and self.steps >= self._restart_at:
             raise _Restart
 
@@ -282,32 +255,19 @@ class Saturation:
 
     def result(self) -> Exploration:
         """Return "holds" at a fixed point, else "unknown": a violation needs a trace to count."""
-        states = self.sets.count(self.all)
+        self.unique, self.transitions = self.sets.count(self.all), self.steps
+        sets = f"{len(self.sets.nodes):,} sets"
+        visited = f"{sets} by saturation"
         if self.exhausted:
-            covered = (
-                f"exhausted: {states:,} states of {self.system.name}, in {len(self.sets.nodes):,} "
-                "sets, reduced by saturation"
+            visited = (
+                f"{self.unique:,} states of {self.model.name}, in {sets}, reduced by saturation"
             )
-        else:
-            why = f"stopped by {self.stopped_by}"
-            if self.violation is not None:
-                why = f"{self.violation[0]} is violated, no trace"
-            covered = f"not exhausted ({why}): {len(self.sets.nodes):,} sets by saturation"
-        return Exploration(
-            model=self.system.name,
-            strategy="breadth-first",
-            symmetry=False,
-            unique_states=states,
-            transitions=self.steps,
-            depth=0,
-            exhausted=self.exhausted,
-            verdict="holds" if self.exhausted else "unknown",
-            reason=": ".join(self.violation or ()),
-            seconds=self.meter.seconds,
-            stopped_by=self.stopped_by,
-            covered=covered,
-            reductions=(SATURATION,),
-        )
+        found = self.exploration("breadth-first", visited, reductions=(SATURATION,))
+        if self.violation is None:
+            return found
+        covered = f"not exhausted ({found.property} is violated, no trace): {visited}"
+        reason = ": ".join(self.violation)
+        return replace(found, verdict="unknown", property="", reason=reason, covered=covered)
 
 
 def explore_saturating(

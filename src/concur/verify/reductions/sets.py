@@ -12,6 +12,8 @@ budget left. It can take every step of the other, because no message has to arri
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
+from functools import cache
 
 Node = dict[int, int]
 """Maps a value to a set of the next lower level."""
@@ -19,6 +21,7 @@ Orders = Callable[[int, int, int], bool]
 """Given (level, value, other), returns whether `other` dominates `value`."""
 
 
+@dataclass(eq=False)
 class Sets:
     """A store of decision diagrams with `levels` levels.
 
@@ -26,17 +29,12 @@ class Sets:
     dominance order on values, and `leaf_dominated` is the order on the states in leaves.
     """
 
-    def __init__(
-        self,
-        levels: int,
-        local: Callable[[int, int], int],
-        dominated: Orders,
-        leaf_dominated: Callable[[int, int], bool],
-    ) -> None:
-        self.levels = levels
-        self.local = local
-        self.dominated = dominated
-        self.leaf_dominated = leaf_dominated
+    levels: int
+    local: Callable[[int, int], int]
+    dominated: Orders
+    leaf_dominated: Callable[[int, int], bool]
+
+    def __post_init__(self) -> None:
         self.nodes: list[Node] = [{}]
         self.leaves: dict[int, frozenset[int]] = {0: frozenset()}
         self.closed: dict[int, dict[int, int]] = {}
@@ -170,17 +168,12 @@ class Sets:
 
     def count(self, one: int) -> int:
         """Return the number of states in a set."""
-        known: dict[int, int] = {}
 
-        def counted(level: int, number: int) -> int:
-            if level == self.levels:
-                return len(self.leaves[number])
-            if number not in known:
-                nodes = self.nodes[number].values()
-                known[number] = sum(counted(level + 1, below) for below in nodes)
-            return known[number]
+        @cache
+        def counted(number: int) -> int:
+            return len(self.leaves.get(number, ())) + sum(map(counted, self.nodes[number].values()))
 
-        return counted(0, one) if one else 0
+        return counted(one)
 
 
 class NodeBuilder:

@@ -26,10 +26,9 @@ start, the reachable states are not closed under renaming, and the reduction sav
 explored state is still an image of a reachable state, and no more is claimed.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable
 
 from concur.verify.engine.packing import LOCAL_MASK, bits
-from concur.verify.engine.system import System
 from concur.verify.reductions.permuted import Images
 
 CHUNK = 80
@@ -51,15 +50,9 @@ class Symmetry(Images):
     `sometimes` and `done` must not depend on names.
     """
 
-    def __init__(
-        self,
-        system: System,
-        generators: Sequence[Mapping[str, str]],
-        words: str = "",
-        ids: Collection[str] = (),
-    ) -> None:
-        super().__init__(system, generators, words, ids)
-        packing = system.packing
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        packing = self.system.packing
         self._shift = packing.network
         self._below = (1 << packing.network) - 1
         self._piece = CHUNK * packing.width
@@ -150,9 +143,7 @@ class Symmetry(Images):
             for perm in perms:
                 actor = self._sources[perm][at]
                 number = (low >> packing.shifts[actor]) & LOCAL_MASK
-                known = self._locals[perm][actor].get(number)
-                if known is None:
-                    known = self._local(perm, actor, number)
+                known = self._local(perm, actor, number)
                 if known == best:
                     leading.append(perm)
                 elif known < best or best < 0:
@@ -191,16 +182,12 @@ class Symmetry(Images):
 
     def _chunk_image(self, perm: int, at: int, piece: int) -> int:
         """Compute and cache the image of the `CHUNK` envelopes that start at number at * CHUNK."""
-        width, envelopes = self.system.packing.width, self._envelopes[perm]
+        width = self.system.packing.width
         counter = (1 << width) - 1
         image, number, rest = 0, at * CHUNK, piece
         while rest:
-            copies = rest & counter
-            if copies:
-                known = envelopes.get(number)
-                if known is None:
-                    known = self._envelope(perm, number)
-                image |= copies << known * width
+            if copies := rest & counter:
+                image |= copies << self._envelope(perm, number) * width
             rest >>= width
             number += 1
         self._remembered += 1

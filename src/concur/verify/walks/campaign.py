@@ -5,10 +5,11 @@ different seeds. Each search has its own model and coverage, so its findings dep
 seeds. The violation from the lowest range is reported, whatever the number of processes.
 """
 
+import sys
 import warnings
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from concurrent.futures import BrokenExecutor
-from itertools import count
+from functools import partial
 from time import monotonic
 from typing import Any
 
@@ -17,10 +18,10 @@ import msgspec
 from concur._internal.parallel import in_processes
 from concur._internal.plural import counted
 from concur.errors import whole
-from concur.verify.budget import Budget, Progress, StoppedBy
-from concur.verify.exploration import Exploration, coverage
+from concur.verify.budget import Budget, Meter, Progress
+from concur.verify.exploration import Exploration
 from concur.verify.large.fingerprints import fingerprints
-from concur.verify.large.parallel import PROCESSES_MAX, Make, follow
+from concur.verify.large.parallel import PROCESSES_MAX, Coordinator, Make
 from concur.verify.model import Model
 from concur.verify.nodes.node_system import NodeSystem
 from concur.verify.walks.phases import PhaseGuide
@@ -29,28 +30,6 @@ from concur.verify.walks.walk import walk
 WALKS_EACH = 200_000
 """The number of walks per search: enough to reach bugs that need several phases."""
 SEEDS_MAX = 10_000_000
-
-"""(model, budget, first seed, number of walks) -> result"""
-
-
-def walk_from(model: Model[Any], budget: Budget, seed: int, walks: int) -> Exploration:
-    """Run walks with the best guide that is available for `model`."""
-    guide = PhaseGuide(model) if isinstance(model, NodeSystem) else None
-    return walk(model, budget, seed=seed, walks_max=walks, guide=guide)
-
-
-class _Range(msgspec.Struct, frozen=True):
-    make: Make
-    seed: int
-    walks: int
-    budget: Budget
-    until: float | None
-
-
-class _Walked(msgspec.Struct, frozen=True):
-    found: Exploration
-    path: list[int]
-    """Fingerprints of the states of the trace."""
 
 
 def walk_many(
@@ -79,71 +58,50 @@ def walk_many(
     if walks_max is not None:
         whole("walks_max", walks_max, 0, SEEDS_MAX)
     model = make() if model is None else model
-    begin = monotonic()
-    until = None if budget.seconds is None else begin + budget.seconds
-    last = None if walks_max is None else seed + walks_max
-    firsts: Iterable[int] = (
-        count(seed, walks_each) if last is None else range(seed, last, walks_each)
+    search = Coordinator(model, Meter(budget, None))
+    until = None if budget.seconds is None else monotonic() + budget.seconds
+    end = sys.maxsize if walks_max is None else walks_max
+    ranges = ((seed + done, min(walks_each, end - done)) for done in range(0, end, walks_each))
+    stream = in_processes(
+        partial(_walk_range, make, budget, until), ranges, processes, ordered=True
     )
-
-    def search_from(first: int) -> _Range:
-        walks = walks_each if last is None else min(walks_each, last - first)
-        return _Range(make, first, walks, budget, until)
-
-    searches = states = steps = depth = 0
-    stopped_by: StoppedBy = ""
-    violation: _Walked | None = None
-    stream = in_processes(_walk_range, map(search_from, firsts), processes, ordered=True)
+    searches = 0
     try:
-        for walked in stream:
-            found = walked.found
+        for found, search.path in stream:
             searches += 1
-            states += found.unique_states
-            steps += found.transitions
-            depth = max(depth, found.depth)
+            search.unique += found.unique_states
+            search.transitions += found.transitions
+            search.depth = max(search.depth, found.depth)
             if progress is not None:
-                progress(Progress(states, steps, 0, depth, monotonic() - begin, "walks"))
+                counts = search.unique, search.transitions, 0, search.depth
+                progress(Progress(*counts, search.meter.seconds, "walks"))
             if found.verdict == "violated":
-                violation = walked
-            stopped_by = found.stopped_by
-            if not stopped_by and budget.states is not None and states > budget.states:
-                stopped_by = "states"
-            if violation is not None or stopped_by:
+                search.violation = found.property, found.reason
+                break
+            if found.stopped_by or search.unique > search.meter.states_max:
+                search.stopped_by = found.stopped_by or "states"
                 break
     except KeyboardInterrupt:
-        stopped_by = "interrupted"
+        search.stopped_by = "interrupted"
     except BrokenExecutor:  # joblib's TerminatedWorkerError is one
-        stopped_by = "lost process"
+        search.stopped_by = "lost process"
     finally:
         with warnings.catch_warnings():  # joblib warns about the abandoned searches
             warnings.simplefilter("ignore", UserWarning)
             stream.close()
-    limit = "" if violation else stopped_by or "the number of walks"
     words = f"{searches:,} searches of at most {walks_each:,} random walks each from seed {seed}"
-    return Exploration(
-        model=model.name,
-        strategy="walks",
-        symmetry=False,
-        unique_states=states,
-        transitions=steps,
-        depth=depth,
-        exhausted=False,
-        verdict="unknown" if violation is None else "violated",
-        property=violation.found.property if violation else "",
-        reason=violation.found.reason if violation else "",
-        trace=follow(model, violation.path) if violation else (),
-        seconds=monotonic() - begin,
-        stopped_by="" if violation else stopped_by,
-        covered=coverage(f"{words}, {counted(states, 'state')} of {model.name}", False, limit),
-    )
+    states = counted(search.unique, "state")
+    return search.exploration("walks", f"{words}, {states} of {model.name}")
 
 
-def _walk_range(item: _Range) -> _Walked:
-    budget = item.budget
-    if item.until is not None:
-        budget = msgspec.structs.replace(budget, seconds=max(item.until - monotonic(), 0.0))
-    model = item.make()
-    found = walk_from(model, budget, item.seed, item.walks)
+def _walk_range(
+    make: Make, budget: Budget, until: float | None, seeds: tuple[int, int]
+) -> tuple[Exploration, list[int]]:
+    """Walk with `seeds`, the first and their number. Return the trace apart, as fingerprints."""
+    if until is not None:
+        budget = msgspec.structs.replace(budget, seconds=max(until - monotonic(), 0.0))
+    model = make()
+    guide = PhaseGuide(model) if isinstance(model, NodeSystem) else None
+    found = walk(model, budget, seed=seeds[0], walks_max=seeds[1], guide=guide)
     of = fingerprints(model).of
-    path = [of(moment.state) for moment in found.trace]
-    return _Walked(msgspec.structs.replace(found, trace=()), path)
+    return msgspec.structs.replace(found, trace=()), [of(moment.state) for moment in found.trace]

@@ -28,16 +28,16 @@ duplicated here, but a message that is delayed forever is equivalent to a lost o
 """
 
 from collections.abc import Callable
+from functools import cache
 from typing import NamedTuple
 
 from concur._internal.plural import counted
 from concur._internal.rng import Stream
 from concur.errors import whole
-from concur.verify.budget import Budget, Meter, Progress, StoppedBy
-from concur.verify.engine.packing import LOCAL_BITS, LOCAL_MASK
+from concur.verify.budget import Budget, Meter, Progress
 from concur.verify.engine.system import System
-from concur.verify.exploration import Exploration, conclude, coverage
-from concur.verify.walks.walk import trace
+from concur.verify.exploration import Exploration
+from concur.verify.search import BaseSearch
 
 DEPTH = 4
 EVENTS_MAX = 250
@@ -105,21 +105,13 @@ def walk_by_priorities(
     """
     whole("depth", depth, 1, DEPTH_MAX)
     whole("events_max", events_max, depth, EVENTS_LIMIT)
-    meter = Meter(budget, progress, "priorities")
-    walker = _Walker(system, depth, events_max)
+    walker = _Walker(system, Meter(budget, progress, "priorities"), depth, events_max)
     walks = 0
-    stopped_by: StoppedBy = ""
-    try:
-        while walker.starts and walker.violation is None and not stopped_by and walks != walks_max:
-            stopped_by = walker.walk(Stream(seed + walks, "priorities"), meter)
+    with walker.until_stopped():
+        while walker.starts and walks != walks_max:
             walks += 1
-    except KeyboardInterrupt:
-        stopped_by = "interrupted"
-    except MemoryError:
-        stopped_by = "memory"
-    violation = walker.violation
-    verdict, name, reason = conclude(violation)
-    limit = "" if violation else stopped_by or "the number of walks"
+            walker.walk(Stream(seed + walks - 1, "priorities"))
+    walker.unique, walker.chains = len(walker.seen), max(walker.chains, walker.partition.used())
     found = (
         f"{walks:,} priority-based walks from seed {seed}, "
         f"{counted(len(walker.seen), 'distinct state')} of {system.name}; each walk finds "
@@ -127,52 +119,35 @@ def walk_by_priorities(
         f"1 / ({walker.chains:,} x {events_max:,}^{depth - 1}) or more, "
         "provided that the set of events does not depend on their order"
     )
-    return Exploration(
-        model=system.name,
-        strategy="priorities",
-        symmetry=False,
-        unique_states=len(walker.seen),
-        transitions=walker.steps,
-        depth=walker.depth,
-        exhausted=False,
-        verdict=verdict,
-        property=name,
-        reason=reason,
-        trace=trace(system, walker.path) if violation else (),
-        seconds=meter.seconds,
-        stopped_by=stopped_by,
-        covered=coverage(found, False, limit),
-    )
+    return walker.exploration("priorities", found)
 
 
-class _Walker:
+class _Walker(BaseSearch):
     """The totals of all walks, and the state of the current one."""
 
-    def __init__(self, system: System, depth: int, events_max: int) -> None:
+    def __init__(self, system: System, meter: Meter, depth: int, events_max: int) -> None:
+        super().__init__(system, meter)
         self.system = system
         self.bug_depth = depth
         self.events_max = events_max
         self.starts = list(system.initial())
         self.seen: set[int] = set()
-        self.steps = self.depth = self.chains = 0
-        self.violation: tuple[str, str] | None = None
-        self.path: list[int] = []
-        self._names: dict[tuple[int, int], list[str]] = {}
+        self.chains, self.partition = 0, Chains()
+        self._names = cache(lambda trigger, key: [a[0] for a in system.answers.ask(trigger, key)])
 
-    def walk(self, rng: Stream, meter: Meter) -> StoppedBy:
+    def walk(self, rng: Stream) -> None:
         state = rng.choice(self.starts)
         points = rng.sample(range(self.events_max), self.bug_depth - 1)
-        self.path = [state]
+        path, meter = [state], self.meter
         self.number = 0
-        self.pending: dict[int, Event] = {}  # at most one per chain
+        self.next_event: dict[int, Event] = {}  # at most one per chain
         self.waiting: dict[Key, list[int]] = {}  # the chains of the pending events, by key
         self.last_past: dict[Key, int] = {}  # the causal past of each move's last occurrence
         self.partition = Chains()
         self.high: list[int] = []  # chains, the highest priority first
         self.change_points = {point: at for at, point in enumerate(points)}
         self.low: list[int | None] = [None] * len(points)  # demoted chains, the lowest first
-        if self.visit(state):
-            return ""
+        self.visit(path)
         for actor, _, _ in self.system.answers.movers:
             self.add_events(self.moves(state, actor), 0, rng)
         self.add_events(self.messages(0, state), 0, rng)
@@ -188,24 +163,19 @@ class _Walker:
             self.add_events(self.messages(state, after), before, rng)
             self.add_events(self.moves(after, actor), before, rng)
             state = after
-            self.path.append(state)
-            self.steps += 1
-            depth = len(self.path) - 1
-            self.depth = max(self.depth, depth)
-            if self.visit(state):
-                break
-            if self.steps >= meter.next_check or len(self.seen) > meter.states_max:
-                stopped_by = meter.exceeded(self.steps, len(self.seen), self.steps, 0, depth)
-                if stopped_by:
-                    return stopped_by
+            path.append(state)
+            self.transitions += 1
+            self.visit(path)
+            if self.transitions >= meter.next_check or len(self.seen) > meter.states_max:
+                steps = self.transitions
+                self.stop_if(meter.exceeded(steps, len(self.seen), steps, 0, len(path) - 1))
         self.chains = max(self.chains, self.partition.used())
-        return ""
 
-    def visit(self, state: int) -> bool:
-        """Record `state` as visited, and return whether it violates a property."""
-        self.seen.add(state)
-        self.violation = self.system.broken(state)
-        return self.violation is not None
+    def visit(self, path: list[int]) -> None:
+        """Record the last state of `path` as visited. Raises Stop if it violates a property."""
+        self.seen.add(path[-1])
+        self.depth = max(self.depth, len(path) - 1)
+        self.check_invariants(path[-1], lambda _: path)
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -226,13 +196,8 @@ class _Walker:
         system, packing = self.system, self.system.packing
         if actor not in system.answers.moves_of:
             return []
-        key = (state >> packing.shifts[actor]) & LOCAL_MASK
-        key |= (state & packing.budget_mask) << LOCAL_BITS
         after = [new for new, _ in system.outcomes(state, ~actor)]
-        names = self._names.get((actor, key))
-        if names is None:
-            names = [name for name, _, _ in system.answers.ask(~actor, key)]
-            self._names[actor, key] = names
+        names = self._names(~actor, packing.cache_key(state, actor))
         return list(zip(names, after, strict=True))
 
     def add_events(self, found: list[tuple[Key, int]], before: int, rng: Stream) -> None:
@@ -244,7 +209,7 @@ class _Walker:
                 self.number += 1
                 chain, is_new = self.partition.add(event.number, event.before)
                 chains.append(chain)
-                self.pending[chain] = event
+                self.next_event[chain] = event
                 if is_new:
                     self.high.insert(rng.below(len(self.high) + 1), chain)
                 if (at := self.change_points.get(event.number)) is not None:
@@ -255,7 +220,7 @@ class _Walker:
     def next(self, state: int, rng: Stream) -> tuple[Event, int] | None:
         """Remove the enabled event with the highest priority, and return it with a successor."""
         for chain in (*self.high, *[low for low in reversed(self.low) if low is not None]):
-            event = self.pending.get(chain)
+            event = self.next_event.get(chain)
             if event is None:
                 continue
             key = event.key
@@ -264,7 +229,7 @@ class _Walker:
             else:
                 after = [new for name, new in self.named_moves(state, key[0]) if name == key[1]]
             if after:
-                del self.pending[chain]
+                del self.next_event[chain]
                 self.waiting[key].remove(chain)
                 return event, self.system.trimmed(rng.choice(after))
         return None

@@ -8,13 +8,15 @@ The sequence of walks is determined by the model and the first seed.
 """
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from concur._internal.plural import counted
 from concur._internal.rng import Stream
-from concur.verify.budget import Budget, Meter, Progress, StoppedBy
-from concur.verify.exploration import Exploration, Moment, Trace, conclude, coverage
+from concur.verify.budget import Budget, Meter, Progress
+from concur.verify.exploration import Exploration
 from concur.verify.model import Model
+from concur.verify.search import BaseSearch, path_to
 
 S = TypeVar("S")
 T = TypeVar("T", covariant=True)
@@ -71,44 +73,18 @@ def walk(
         The verdict is "violated" or "unknown", because walks are never exhaustive. `unique_states`
         counts the distinct states visited, and `transitions` the steps taken.
     """
-    meter = Meter(budget, progress, "walks")
-    walker = _Walker(model)
-    walks = 0
-    stopped_by: StoppedBy = ""
+    walker = _Walker(model, Meter(budget, progress, "walks"))
     may_never_end = walks_max is None and budget.seconds is None and budget.states is not None
-    try:
+    with walker.until_stopped():
         guide = UniformGuide(model) if guide is None else guide
-        while walker.violation is None and not stopped_by and walks != walks_max:
+        while walker.walks != walks_max:
             known = len(walker.before)
-            stopped_by = walker.walk(guide.path(Stream(seed + walks, "walk")), meter)
-            walks += 1
+            walker.walk(guide.path(Stream(seed + walker.walks, "walk")))
             if may_never_end and len(walker.before) > known:
-                walks_max = walks + FRUITLESS_MAX
-    except KeyboardInterrupt:
-        stopped_by = "interrupted"
-    except MemoryError:
-        stopped_by = "memory"
-    violation = walker.violation
-    verdict, name, reason = conclude(violation)
-    limit = "" if violation else stopped_by or "the number of walks"
-    visited = counted(len(walker.before), "distinct state")
-    found = f"{counted(walks, 'random walk')} from seed {seed}, {visited}"
-    return Exploration(
-        model=model.name,
-        strategy="walks",
-        symmetry=False,
-        unique_states=len(walker.before),
-        transitions=walker.steps,
-        depth=walker.depth,
-        exhausted=False,
-        verdict=verdict,
-        property=name,
-        reason=reason,
-        trace=trace(model, walker.path_to(walker.state)) if violation else (),
-        seconds=meter.seconds,
-        stopped_by=stopped_by,
-        covered=coverage(f"{found} of {model.name}", False, limit),
-    )
+                walks_max = walker.walks + FRUITLESS_MAX
+    walker.unique = len(walker.before)
+    walks, visited = counted(walker.walks, "random walk"), counted(walker.unique, "distinct state")
+    return walker.exploration("walks", f"{walks} from seed {seed}, {visited} of {model.name}")
 
 
 class UniformGuide:
@@ -128,18 +104,17 @@ class UniformGuide:
             options = list(self.model.successors(state))
 
 
-class _Walker:
+class _Walker(BaseSearch):
     """The state shared by all walks. `before` maps each visited state to its first predecessor."""
 
-    def __init__(self, model: Model[Any]) -> None:
-        self.model = model
+    def __init__(self, model: Model[Any], meter: Meter) -> None:
+        super().__init__(model, meter)
         self.before: dict[Any, Any] = {}
-        self.steps = self.depth = self.walks = 0
-        self.violation: tuple[str, str] | None = None
-        self.state: Any = None
+        self.path_to = partial(path_to, self.before)
+        self.walks = 0
 
-    def walk(self, path: Iterator[Any], meter: Meter) -> StoppedBy:
-        """Follow `path` to its end or to a violation. Return the exceeded limit, or ""."""
+    def walk(self, path: Iterator[Any]) -> None:
+        """Follow `path` to its end. Raises Stop at a violation or a limit."""
         self.walks += 1
         last, depth = None, -1
         for state in path:
@@ -147,39 +122,17 @@ class _Walker:
                 depth = len(self.path_to(state)) - 1 if state in self.before else 0
             else:
                 depth += 1
-                self.steps += 1
+                self.transitions += 1
+            if depth > self.depth:
+                self.depth = depth
             if state not in self.before:
                 self.before[state] = last
-                self.state = state
-                self.violation = self.model.broken(state)
-                if self.violation is not None:
-                    self.depth = max(self.depth, depth)
-                    return ""
+                self.check_invariants(state, self.path_to)
             last = state
-            stopped_by = self._exceeded(meter)
-            if stopped_by:
-                return stopped_by
-        self.depth = max(self.depth, depth)
-        return self._exceeded(meter)
+            self._check_budget()
+        self._check_budget()
 
-    def _exceeded(self, meter: Meter) -> StoppedBy:
-        done, visited = self.steps + self.walks, len(self.before)  # a walk may have no steps
-        if done < meter.next_check and visited <= meter.states_max:
-            return ""
-        return meter.exceeded(done, visited, self.steps, 0, self.depth)
-
-    def path_to(self, state: Any) -> list[Any]:
-        """Return the path from an initial state to a visited state."""
-        found = [state]
-        while (before := self.before[found[-1]]) is not None:
-            found.append(before)
-        return found[::-1]
-
-
-def trace(model: Model[Any], path: list[Any]) -> Trace:
-    """Return the states of `path` with the labels of the transitions between them."""
-    moments = [Moment("", path[0])]
-    for after in path[1:]:
-        options = model.steps(moments[-1].state)
-        moments.append(Moment(next(label for label, state in options if state == after), after))
-    return tuple(moments)
+    def _check_budget(self) -> None:
+        done, visited = self.transitions + self.walks, len(self.before)  # a walk may have no steps
+        if done >= self.meter.next_check or visited > self.meter.states_max:
+            self.stop_if(self.meter.exceeded(done, visited, self.transitions, 0, self.depth))
