@@ -43,15 +43,11 @@ def merged(orders: Sequence[Sequence[int]], timeline: Timeline) -> list[int]:
     """Merge per-object orders of positions into one order that respects real time."""
     if len(orders) == 1:
         return list(orders[0])
-    calls = timeline.calls
-    points = [
-        (point, number, place, position)
-        for number, order in enumerate(orders)
-        for place, (position, point) in enumerate(
-            zip(order, accumulate(map(calls.__getitem__, order), max), strict=True)
-        )
-    ]
-    return [position for *_, position in sorted(points)]
+    points: dict[int, int] = {}
+    for order in orders:
+        calls = map(timeline.calls.__getitem__, order)
+        points.update(zip(order, accumulate(calls, max), strict=True))
+    return sorted(points, key=points.__getitem__)
 
 
 @citing
@@ -186,13 +182,8 @@ C = TypeVar("C", bound=Certificate)
 
 def load_certificate(path: Path, history: History, model: str, kind: type[C]) -> C:
     """Return the content of a certificate file as a `kind`. Raises as `read_certificate` does."""
-    found: C = read_json(
-        path,
-        str(path),
-        kind,
-        bytes_max=OUTPUT_BYTES_MAX,
-        expected="a certificate of `concur check`",
-    )
+    expected = "a certificate of `concur check`"
+    found: C = read_json(path, str(path), kind, bytes_max=OUTPUT_BYTES_MAX, expected=expected)
     if found.model != model:
         raise BadInput(f"{path}: a certificate for model {found.model!r}, not {model!r}")
     if found.operations != len(history) or found.digest != history.digest():

@@ -38,15 +38,6 @@ R = TypeVar("R")
 Failures = tuple[type[BaseException], ...]
 
 
-class _Amendable(History):
-    """A history in which an invocation can grow, as that of an interactive transaction does."""
-
-    __slots__ = ()
-
-    def amend(self, op: int, value: Any) -> None:
-        self._values[op] = value
-
-
 class Recorder:
     """Record the operations of many threads and tasks into one history.
 
@@ -82,8 +73,7 @@ class Recorder:
         fails: Failures = (),
         clock: Callable[[], int] = time.monotonic_ns,
     ) -> None:
-        self._history = _Amendable(model)
-        self.history: History = self._history
+        self.history = History(model)
         self.silent = BLIND | frozenset(MODELS[model].blind if model in MODELS else ())
         self.fails = fails
         self._clock = clock
@@ -232,14 +222,6 @@ class Recorder:
                 self._processes += 1
             return free, process, self.history.invoke(process, f, key, value, self._clock())
 
-    def _end(
-        self, free: list[int], process: int, op: int, type: CompletionType, value: Any, error: Any
-    ) -> None:
-        with self._lock:
-            self.history.complete(op, type, value, self._clock(), error)
-            if type != "info":
-                free.append(process)
-
     def _free(self) -> list[int]:
         of_client = self._of_client.get()
         if of_client is not None:
@@ -325,7 +307,10 @@ class Recording:
     def _end(self, type: CompletionType, value: Any, error: str | None) -> None:
         free, process, op = self._in_progress()
         self._completed = True
-        self._recorder._end(free, process, op, type, value, error)
+        with self._recorder._lock:
+            self._recorder.history.complete(op, type, value, self._recorder._clock(), error)
+            if type != "info":
+                free.append(process)
 
 
 class TransactionRecording(Recording):
@@ -367,7 +352,7 @@ class TransactionRecording(Recording):
         self._steps.append(step)
         self._value += (asked,)
         with self._recorder._lock:
-            self._recorder._history.amend(op, self._value)
+            self._recorder.history._values[op] = self._value  # the invocation grows
         return value
 
 

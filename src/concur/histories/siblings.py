@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from concur._internal.graphs import reachable
 from concur.histories.history import History, Operation
 from concur.histories.verdict import Verdict
 
@@ -40,9 +41,8 @@ def _anomalies(operations: list[Operation], final: Sequence[Operation]) -> Itera
                 yield f"a get of {op.key!r} returned {value!r:.80}, which no put wrote"
     last = {op.key: op.result[0] for op in final}
     yield from (f"the reads of {op.key!r} differ" for op in final if op.result[0] != last[op.key])
-    kept = [(key, value) for key, values in last.items() for value in (*values, None)]
-    for key, value in kept:  # it grows by the ancestors
-        kept.extend((key, parent) for parent in parents.pop((key, value), ()))
+    latest = [(key, value) for key, values in last.items() for value in (*values, None)]
+    kept = set(reachable(latest, lambda put: [(put[0], old) for old in parents.get(put, ())]))
     for op in puts:
-        if op.type == "ok" and op.key in last and (op.key, op.value[0]) in parents:
+        if op.type == "ok" and op.key in last and (op.key, op.value[0]) not in kept:
             yield f"the acknowledged put of {op.value[0]!r:.80} to {op.key!r} is lost"

@@ -178,16 +178,12 @@ def _by_time(events: Iterable[Event]) -> Iterator[tuple[int, Event]]:
                 f"at least {latest}, since earlier events are already checked; sort events by time",
             )
         if len(buffer) == 2 * LATE_MAX:
-            buffer.sort(key=_time)
+            buffer.sort(key=lambda numbered: numbered[1].time)
             yield from buffer[:LATE_MAX]
             latest = buffer[LATE_MAX - 1][1].time
             del buffer[:LATE_MAX]
-    buffer.sort(key=_time)
+    buffer.sort(key=lambda numbered: numbered[1].time)
     yield from buffer
-
-
-def _time(numbered: tuple[int, Event]) -> int:
-    return numbered[1].time
 
 
 @dataclass(slots=True, eq=False)

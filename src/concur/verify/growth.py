@@ -13,14 +13,14 @@ The first violation ends it.
 
 import gc
 from collections.abc import Callable, Collection
-from time import perf_counter
+from math import inf
 from typing import Any, NamedTuple
 
 import msgspec
 
 from concur.errors import ConcurError
 from concur.machines.kv import Get, Put
-from concur.verify.budget import Budget
+from concur.verify.budget import Budget, Meter
 from concur.verify.nodes.clients import translated
 from concur.verify.nodes.clocks import CLOCK_NEEDS
 from concur.verify.scenario import Scenario
@@ -182,14 +182,13 @@ class _Searches:
     def __init__(self, budget: Budget, check: Callable[..., Verification]) -> None:
         self.budget = budget
         self.check = check
-        self.begin = perf_counter()
+        self.meter = Meter(budget, None)
         self.attempts: dict[tuple[Step, SearchStrategy], Attempt] = {}
         self.interrupted = self.violated = False
 
     def left_s(self) -> float:
-        if self.budget.seconds is None:
-            return float("inf")
-        return max(self.budget.seconds - (perf_counter() - self.begin), 0.0)
+        left_s = self.meter.left().seconds
+        return inf if left_s is None else left_s
 
     def share_s(self, share: float) -> float | None:
         total_s = self.budget.seconds
@@ -233,7 +232,8 @@ def _scenarios(
     """Return the scenario of each step that applies, merging those that differ only in `fixed`."""
     protocol = base.protocol
     base = base if "clock" in fixed else with_clocks(base)
-    elects = not {"prologue", "timeouts"} & set(fixed) and _can_start_elected(base)
+    elected = msgspec.structs.replace(base, timeouts_max=f"{ELECTION}=1", prologue=ELECTED)
+    elects = not {"prologue", "timeouts"} & set(fixed) and accepts(elected, base.replicas)
     counts = () if "replicas" in fixed else {step.replicas for step in steps}
     accepted = [replicas for replicas in counts if accepts(base, replicas)]
     found: dict[Step, Scenario] = {}
@@ -284,11 +284,6 @@ def accepts(base: Scenario, replicas: int) -> bool:
     except ConcurError:  # the search reports it if no number of replicas works
         return False
     return True
-
-
-def _can_start_elected(base: Scenario) -> bool:
-    elected = msgspec.structs.replace(base, timeouts_max=f"{ELECTION}=1", prologue=ELECTED)
-    return accepts(elected, base.replicas)
 
 
 def _is_walk(attempt: Attempt) -> bool:

@@ -14,7 +14,7 @@ from rich.cells import cell_len
 from concur._internal.plural import listed
 from concur.histories.explanation import phrases
 from concur.histories.formats.base import plain
-from concur.histories.identity import distinct
+from concur.histories.identity import distinct, grouped
 
 if TYPE_CHECKING:
     from concur.histories.explanation.explanation import Explanation, Shown
@@ -81,9 +81,7 @@ def draw(found: "Explanation", width: int) -> str:
     labels = {one.number: _label(one, key=several) for one in shown}
     rooms = {number: float(cell_len(label) + 5) for number, label in labels.items()}
     layout = Layout(shown, rooms, 1.0)
-    rows: dict[int, list[Shown]] = {}
-    for one in shown:
-        rows.setdefault(one.recorded.process, []).append(one)
+    rows = grouped(shown, lambda one: one.recorded.process)
     names = {process: f"process {process}" for process in sorted(rows)}
     margin = max(map(len, names.values())) + 2
     columns = int(layout.width) + 2

@@ -367,12 +367,7 @@ def _key(name: Any) -> str:
 def carries(op: Operation, key: Any, of: Any) -> bool:
     """Return whether the operation writes, adds or swaps in the value `of` at `key`."""
     if op.f == "txn" and isinstance(op.value, tuple):
-        return any(
-            isinstance(step, tuple)
-            and len(step) == 3
-            and step[0] in WRITE_STEPS
-            and identity(step[1:]) == identity((key, of))
-            for step in op.value
-        )
+        steps = (step for step in op.value if isinstance(step, tuple) and len(step) == 3)
+        return identity((key, of)) in [identity(s[1:]) for s in steps if s[0] in WRITE_STEPS]
     brought = op.value[-1] if op.f == "cas" and isinstance(op.value, tuple) else op.value
     return op.value is not None and identity((op.key, brought)) == identity((key, of))

@@ -154,7 +154,6 @@ class _Parser:
                 raise self.bad(f"expected an event of at most {LINE_BYTES_MAX} bytes, found more")
             if not block:
                 break
-        self.line = max(1, self.line)
         if self.stack:
             self.line = self.begun
             raise self.bad("expected an event, found half of one: the file is cut off")

@@ -81,20 +81,14 @@ def admitted_events(
     `names` are the operations to normalise, by default the specification's `words`.
     """
     names = names or _admitted_names(specification)
-    if not names:
-        yield from events
-        return
     admit: Any = getattr(specification, "admit", None)
     invokes: dict[int, Event] = {}
     for event in events:
-        if event.f not in names:
-            yield event
-        elif event.type == "invoke":
-            event = admit(event, event)
-            invokes[event.process] = event
-            yield event
-        else:
-            yield admit(event, invokes.pop(event.process))
+        if event.f in names and event.type == "invoke":
+            event = invokes[event.process] = admit(event, event)
+        elif event.f in names:
+            event = admit(event, invokes.pop(event.process))
+        yield event
 
 
 def _admitted_names(specification: Specification, history: History | None = None) -> frozenset[str]:

@@ -150,6 +150,32 @@ class Model(Machine[Any, Any]):
         return f"<model {self.name}, initially {phrase(self.start)}>"
 
 
+class CollectionModel(Model):
+    """A collection whose `commands` insert a value, remove one and peek at one, in that order."""
+
+    starts = ()
+
+    operations: ClassVar[dict[str, type[Any]]]
+    """The command for each operation's name. A command's first name is its own."""
+
+    def starting(self, initial: Any) -> tuple[Any, ...]:
+        return values_of(self, initial)
+
+    def read_only(self, command: Any) -> bool:
+        return type(command) is self.commands[-1]
+
+    def command(self, f: str, key: Any, value: Any) -> Any:
+        kind = self.operations.get(f)
+        inserts = kind is self.commands[0]
+        if kind is None or (inserts and (value is None or not is_storable(value))):
+            raise self.unknown_event(f, key, value)
+        return kind(frozen(value)) if inserts else kind()
+
+    def event(self, command: Any) -> tuple[str, Any, Any]:
+        f = next(f for f, kind in self.operations.items() if type(command) is kind)
+        return f, None, getattr(command, "value", None)
+
+
 def any_value(model: Model, initial: Any) -> Any:
     """Validate and return a register's initial value: any value that a history can hold."""
     if not is_storable(initial):

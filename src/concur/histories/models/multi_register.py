@@ -86,13 +86,9 @@ class MultiRegisterModel(Model):
     def command(self, f: str, key: Any, value: Any) -> Any:
         if f == "txn":
             return Txn(_steps(value, True))
-        if key is None or not is_storable(value):
+        if f not in ("read", "write") or key is None or not is_storable(value):
             raise self.unknown_event(f, key, value)
-        if f == "read":
-            return Read(key)
-        if f == "write":
-            return Write(key, frozen(value))
-        raise self.unknown_event(f, key, value)
+        return Read(key) if f == "read" else Write(key, frozen(value))
 
     def event(self, command: Any) -> tuple[str, Any, Any]:
         if isinstance(command, Txn):

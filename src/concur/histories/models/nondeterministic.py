@@ -162,15 +162,13 @@ class Nondeterministic:
         results = {op.index: op for op in history.operations()}
         for event in history.events():
             if event.type == "fail":  # drop the error too: `step` models only what took effect
-                yield msgspec.structs.replace(event, error=None)
-                continue
-            if event.type != "invoke":
-                yield event
-                continue
-            found = results[event.index]
-            result = found.result if found.type == "ok" else UNKNOWN
-            completed = _Completed(Asked(event.f, event.key, event.value), result)
-            yield msgspec.structs.replace(event, value=completed)
+                event = msgspec.structs.replace(event, error=None)
+            elif event.type == "invoke":
+                found = results[event.index]
+                result = found.result if found.type == "ok" else UNKNOWN
+                completed = _Completed(Asked(event.f, event.key, event.value), result)
+                event = msgspec.structs.replace(event, value=completed)
+            yield event
 
 
 @dataclass(slots=True, unsafe_hash=True)

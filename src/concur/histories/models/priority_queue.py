@@ -8,7 +8,11 @@ null if the queue is empty.
 from bisect import bisect_left
 from typing import Any
 
-from concur.histories.models.base import Model, frozen, is_storable, rank, values_of
+from concur.histories.models.base import (
+    CollectionModel,
+    rank,
+    values_of,
+)
 from concur.histories.opaque import Opaque
 from concur.machines.base import MachineCommand
 
@@ -33,7 +37,7 @@ def _ordered(value: Any) -> bool:
     return type(value) is not Opaque
 
 
-class PriorityQueueModel(Model):
+class PriorityQueueModel(CollectionModel):
     """A priority queue: `insert` with a value, `delete-min` and `find-min`.
 
     `initial` is a list of values, by default empty. See `Model` for the parameters.
@@ -41,7 +45,8 @@ class PriorityQueueModel(Model):
 
     name = "priority-queue"
     commands = (Insert, DeleteMin, FindMin)
-    starts = ()
+    operations = {"insert": Insert, "delete-min": DeleteMin, "find-min": FindMin}
+    operations |= {"enqueue": Insert, "dequeue": DeleteMin, "peek": FindMin}
     if_empty = ("delete-min", "find-min", "dequeue", "peek")
     blind = ("insert", "enqueue")
 
@@ -51,24 +56,10 @@ class PriorityQueueModel(Model):
             raise self.wrong_initial(initial, "integers or strings, or lists of them")
         return tuple(sorted(values, key=rank))
 
-    def read_only(self, command: Any) -> bool:
-        return type(command) is FindMin
-
     def command(self, f: str, key: Any, value: Any) -> Any:
-        if f in ("insert", "enqueue") and value is not None and is_storable(value):
-            if not _ordered(value):
-                raise self.unknown_event(f, key, value, "floats and maps cannot be priorities")
-            return Insert(frozen(value))
-        if f in ("delete-min", "dequeue"):
-            return DeleteMin()
-        if f in ("find-min", "peek"):
-            return FindMin()
-        raise self.unknown_event(f, key, value)
-
-    def event(self, command: Any) -> tuple[str, Any, Any]:
-        if isinstance(command, Insert):
-            return "insert", None, command.value
-        return ("delete-min" if isinstance(command, DeleteMin) else "find-min"), None, None
+        if f in self.blind and not _ordered(value):
+            raise self.unknown_event(f, key, value, "floats and maps cannot be priorities")
+        return super().command(f, key, value)
 
     def apply(self, state: tuple[Any, ...], command: Any) -> tuple[tuple[Any, ...], Any]:
         if isinstance(command, Insert):

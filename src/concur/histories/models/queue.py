@@ -32,11 +32,8 @@ class QueueModel(Model, Queue):
 
     def validate(self, command: QueueCommand) -> None:
         """Accept any value of a history but null, where the served machine takes only scalars."""
-        if (
-            not isinstance(command, Enqueue)
-            or command.value is None
-            or not is_storable(command.value)
-        ):
+        value = command.value if isinstance(command, Enqueue) else None
+        if value is None or not is_storable(value):
             super().validate(command)
 
     def initial(self) -> QueueState:

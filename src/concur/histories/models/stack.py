@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from concur.histories.models.base import Model, frozen, is_storable, values_of
+from concur.histories.models.base import CollectionModel
 from concur.machines.base import MachineCommand
 
 
@@ -20,7 +20,7 @@ class Peek(MachineCommand, frozen=True):
     """Return the top value, or None if the stack is empty."""
 
 
-class StackModel(Model):
+class StackModel(CollectionModel):
     """A stack: `push` with a value, `pop` and `peek`.
 
     `initial` is a list of values, bottom first, by default empty. See `Model` for the parameters.
@@ -28,29 +28,9 @@ class StackModel(Model):
 
     name = "stack"
     commands = (Push, Pop, Peek)
-    starts = ()
+    operations = {"push": Push, "pop": Pop, "peek": Peek}
     if_empty = ("pop", "peek")
     blind = ("push",)
-
-    def starting(self, initial: Any) -> tuple[Any, ...]:
-        return values_of(self, initial)
-
-    def read_only(self, command: Any) -> bool:
-        return type(command) is Peek
-
-    def command(self, f: str, key: Any, value: Any) -> Any:
-        if f == "push" and value is not None and is_storable(value):
-            return Push(frozen(value))
-        if f == "pop":
-            return Pop()
-        if f == "peek":
-            return Peek()
-        raise self.unknown_event(f, key, value)
-
-    def event(self, command: Any) -> tuple[str, Any, Any]:
-        if isinstance(command, Push):
-            return "push", None, command.value
-        return ("pop" if isinstance(command, Pop) else "peek"), None, None
 
     def apply(self, state: tuple[Any, ...], command: Any) -> tuple[tuple[Any, ...], Any]:
         if isinstance(command, Push):
