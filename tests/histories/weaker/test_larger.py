@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from concur._internal.rng import Stream
-from concur.histories import History, check
+from concur.histories import History, check, check_consistency, model
 from concur.histories.budget import Budget
 from concur.histories.linearizability.timeline import strict
 from concur.histories.weaker import check_consistency
@@ -274,3 +274,13 @@ def test_a_sequential_history_of_few_values_has_all_models_that_this_implies(mod
             decided += 1
             assert check_consistency(history, KeyValue(), model, 1e9, 1_000_000).valid is True
     assert decided > scaled(0, 2)
+
+
+def test_failed_operations_do_not_widen_the_staleness_bound() -> None:
+    history = History("register")
+    for _ in range(200):
+        history.complete(history.invoke(0, "write", None, 9, 0), "fail", 9, 0)
+    history.complete(history.invoke(0, "write", None, 1, 10), "ok", 1, 20)
+    history.complete(history.invoke(1, "read", None, None, 50), "ok", None, 60)
+    assert check_consistency(history, model("register"), "bounded-staleness=29ns").valid is False
+    assert check_consistency(history, model("register"), "bounded-staleness=30ns").valid is True

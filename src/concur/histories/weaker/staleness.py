@@ -28,7 +28,7 @@ from concur.histories.linearizability.admission import Admitted, dropped
 from concur.histories.linearizability.relevant import command_of
 from concur.histories.linearizability.search import Search
 from concur.histories.linearizability.specification import Specification
-from concur.histories.linearizability.timeline import loose, strict
+from concur.histories.linearizability.timeline import NEVER, loose, strict
 from concur.histories.polynomial.base import Subhistory
 
 
@@ -67,7 +67,8 @@ def bounded_staleness(
 def _moved(part: Subhistory, shifts: Sequence[int]) -> list[Operation]:
     """Return the operations with times refined by rank, each with its position as its process."""
     calls, returns = part.timeline.calls, part.timeline.returns
-    scale = 2 * len(shifts) + 1
+    # Ranks may be event indices, which also count the operations that were dropped.
+    scale = 1 + max((rank for rank in calls + returns if rank < NEVER), default=0)
     moved = []
     for i, op in enumerate(part.operations):
         # A moved call precedes every other event of its instant.
