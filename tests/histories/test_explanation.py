@@ -23,7 +23,7 @@ from concur.histories.explanation import (
 )
 from concur.histories.explanation.questions import forgotten
 from concur.histories.explanation.reduction import Reduced, Reduction
-from concur.histories.identity import identity
+from concur.histories.identity import distinct, identity
 from concur.histories.linearizability.admission import admitted
 from concur.histories.models import MODELS, Nondeterministic, model
 from concur.histories.stream import check_stream
@@ -263,9 +263,10 @@ def test_explanations_with_masked_results_are_sound_and_minimal(
         returns, scope = self.timeline.returns, self.scope
         if self.ended:
             return None
-        end = max(returns[p] for p in kept)
-        done = sorted((p for p in scope if returns[p] <= end), key=returns.__getitem__)
-        found = self.reduce_ended(done)
+        done = self.returned_by(returns[self.last_of(kept)])
+        self.enter(scope, ended=True)
+        window = self.window(done)
+        found = self.explained(window) if window else None
         if found is None:
             self.enter(scope)
         return found
@@ -660,7 +661,7 @@ def test_states_and_outcomes_are_readable(name: str, first: Call, second: Call, 
 
 
 def test_keys_that_python_takes_for_equal_are_two() -> None:
-    assert phrases.distinct([1, True, (1,), [1], 1]) == [1, True, [1]]
+    assert distinct([1, True, (1,), [1], 1]) == [1, True, [1]]
     calls = [
         ok(0, "write", 1, 1, 0, 10, 1),
         ok(0, "write", 1, 1, 11, 12, True),

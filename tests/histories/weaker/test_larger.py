@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from concur._internal.rng import Stream
-from concur.histories import History, check, check_consistency, model
+from concur.histories import History, check
 from concur.histories.budget import Budget
 from concur.histories.linearizability.timeline import strict
 from concur.histories.weaker import check_consistency
@@ -95,7 +95,7 @@ def view_exists(accesses: Accesses, chosen: list[int], before: Any, process: int
                 return True
         return False
 
-    return grow(frozenset(), tuple(-1 for _ in accesses.keys))
+    return grow(frozenset(), tuple(-1 for _ in set(accesses.key)))
 
 
 @pytest.mark.parametrize("model", ["pram", "causal-memory"])
@@ -282,5 +282,5 @@ def test_failed_operations_do_not_widen_the_staleness_bound() -> None:
         history.complete(history.invoke(0, "write", None, 9, 0), "fail", 9, 0)
     history.complete(history.invoke(0, "write", None, 1, 10), "ok", 1, 20)
     history.complete(history.invoke(1, "read", None, None, 50), "ok", None, 60)
-    assert check_consistency(history, model("register"), "bounded-staleness=29ns").valid is False
-    assert check_consistency(history, model("register"), "bounded-staleness=30ns").valid is True
+    assert check_consistency(history, Register(), "bounded-staleness=29ns").valid is False
+    assert check_consistency(history, Register(), "bounded-staleness=30ns").valid is True

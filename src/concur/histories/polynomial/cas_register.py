@@ -171,7 +171,7 @@ class _Blocks:
                 clusters[position] = Cluster(position, self.start, position, position)
             elif operations[position].type == "ok" or value in self.seen:
                 op = operations[position]
-                shown = self.start if op.f == "delete" else op.value
+                shown: Any = self.start if op.f == "delete" else op.value
                 shown = shown[1] if op.f == "cas" else shown
                 ranks = self.calls[position], self.returns[position]
                 clusters[position] = Cluster(position, shown, position, position, *ranks)

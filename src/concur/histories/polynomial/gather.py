@@ -32,7 +32,7 @@ def lifetimes(
     end = history.end
     every = [Lifetime(value, INITIAL, moment, moment, end) for moment, value in enumerate(start)]
     is_unrecorded = unrecorded(specification)
-    accesses = []
+    accesses: list[int] = []
     for position in positions:
         op = operations[position]
         if op.type == "fail":
