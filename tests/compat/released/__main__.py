@@ -83,7 +83,7 @@ def is_present(release: str) -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, allow_abbrev=False)
     parser.add_argument("--release", choices=RELEASES, help="run only this one")
-    parser.add_argument("--all", action="store_true", help="also what `make test` runs unchanged")
+    parser.add_argument("--all", action="store_true", help="also today's unchanged tests")
     options, arguments = parser.parse_known_args()
     gc.disable()  # it would take longer than the parsing
     known, statuses = set(), []
