@@ -277,6 +277,11 @@ class Role(msgspec.Struct, frozen=True):
         return self.place == "network" and self.cost == "server"
 
 
+def client_role(node: "type[Node[Any]]") -> Role:
+    """Return the role of the clients, which run `node`."""
+    return Role("client", node, "c", "clients", place="client", cost="client")
+
+
 @dataclass_transform(kw_only_default=True, field_specifiers=(parameter,))
 class _Described:
     """Tells type checkers about the keyword-only `__init__` that the parameters define."""
@@ -324,6 +329,10 @@ class Protocol(_Described):
     """The round trips and the messages of one write, as formulas of the number of replicas N, such
     as ("2", "2N"). They include the client's, and assume no batching, conflict or fault."""
     tags: ClassVar[Tags] = Tags()
+    replica: ClassVar[type[Node[Any]]]
+    """The node class of the replicas, for the default `roles`."""
+    client: ClassVar[type[Node[Any]]]
+    """The node class of the clients, likewise."""
     serves_preloaded: ClassVar[bool] = True
     """Whether replies carry the records of the machine's initial state."""
     serves: ClassVar[Mapping[str, tuple[str, ...]] | None] = None
@@ -386,8 +395,12 @@ class Protocol(_Described):
     # --- methods to override ----------------------------------------------------------------------
 
     def roles(self) -> tuple[Role, ...]:
-        """Return the roles of this protocol."""
-        raise NotImplementedError(f"{type(self).__name__} names no roles")
+        """Return the roles of this protocol; by default, those of `replica` and `client`."""
+        if not (hasattr(self, "replica") and hasattr(self, "client")):
+            raise NotImplementedError(
+                f"{type(self).__name__} names no roles; set replica and client, or define roles()"
+            )
+        return Role("replica", self.replica, "r"), client_role(self.client)
 
     def problems(self, replicas: int) -> Iterable[str]:
         """Yield a message for each combination of parameters and `replicas` that cannot work."""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeVar
 
 from msgspec.structs import replace
 
-from concur.base import Circumstances, Protocol, Role, parameter
+from concur.base import Circumstances, Protocol, Role, Scope, parameter
 from concur.search_hints import SearchContext, SearchSpace, two_digits
 
 P = TypeVar("P", bound=Protocol)
@@ -19,6 +19,31 @@ LEASE_PARAMS = ("reads", "election_timeout_s", "clock_drift_ppm_max")
 
 DEADLINE_RATIOS = (None, None, None, None, 3, 8)
 """The test values of a deadline. Most runs keep the default, which the liveness check needs."""
+
+
+# The usual kinds of `parameter`, whose further keywords they accept. Nodes may differ in them, and
+# campaigns test that, unless the declaration says `scope="cluster"`.
+
+
+def duration(default: float | tuple[float, ...] | None, doc: str, **more: Any) -> Any:
+    """Declare seconds, or an ascending tuple of them. The bound is `at_least`, or above 0."""
+    above = None if "at_least" in more else 0
+    return setting(default, doc, above=above, ascending=isinstance(default, tuple), **more)
+
+
+def amount(default: int | None, doc: str, *, at_least: int = 1, **more: Any) -> Any:
+    """Declare a whole number of items or bytes."""
+    return setting(default, doc, at_least=at_least, **more)
+
+
+def choice(options: tuple[str, ...], doc: str, **more: Any) -> Any:
+    """Declare one of several `options`, of which the first is the default."""
+    return setting(options[0], doc, one_of=options, **more)
+
+
+def setting(default: Any, doc: str, *, scope: Scope = "node", **more: Any) -> Any:
+    """Declare a parameter of any other kind."""
+    return parameter(default=default, doc=doc, scope=scope, **more)
 
 
 class LogProtocol(Protocol):
@@ -41,48 +66,32 @@ class LogProtocol(Protocol):
         Bytes of a snapshot per message, at most 32 MiB.
     """
 
-    retry_s: float = parameter(
-        default=1.0,
-        scope="node",
-        above=0,
+    retry_s: float = duration(
+        1.0,
+        "a client tries another replica after this long; backs off",
         test_ratios=(0.1, 0.1, 0.1, 0.15, 0.4, 0.4, 2, 2),
-        doc="a client tries another replica after this long; backs off",
     )
-    deadline_s: float = parameter(
-        default=10.0,
-        scope="node",
-        above=0,
-        test_ratios=DEADLINE_RATIOS,
-        doc="a client reports an unknown outcome after this long",
+    deadline_s: float = duration(
+        10.0, "a client reports an unknown outcome after this long", test_ratios=DEADLINE_RATIOS
     )
-    snapshot_every: int = parameter(
-        default=1000,
-        scope="node",
-        at_least=1,
-        test_values=(1, 2, 3, 5, 10, 30),
-        doc="commands between snapshots, which compact the log",
+    snapshot_every: int = amount(
+        1000, "commands between snapshots, which compact the log", test_values=(1, 2, 3, 5, 10, 30)
     )
-    snapshot_every_bytes: int = parameter(
-        default=1 << 22,
-        scope="node",
-        at_least=1,
+    snapshot_every_bytes: int = amount(
+        1 << 22,
+        "bytes of commands that trigger an earlier snapshot; bounds replay after a restart",
         test_values=(500, *[1 << 22] * 7),
-        doc="bytes of commands that trigger an earlier snapshot; bounds replay after a restart",
     )
-    log_bytes_max: int = parameter(
-        default=1 << 26,
-        scope="node",
-        at_least=1,
+    log_bytes_max: int = amount(
+        1 << 26,
+        "bytes of commands that the log accepts during a snapshot, and keeps for slow replicas",
         test_values=(2000, *[1 << 26] * 7),
-        doc="bytes of commands that the log accepts during a snapshot, and keeps for slow replicas",
     )
-    chunk_bytes_max: int = parameter(
-        default=1 << 18,
-        scope="node",
-        at_least=1,
+    chunk_bytes_max: int = amount(
+        1 << 18,
+        "bytes of a snapshot per message",
         at_most=1 << 25,
         test_values=(256, 1 << 18, 1 << 18),
-        doc="bytes of a snapshot per message",
     )
 
     def search_space(self, context: SearchContext) -> SearchSpace:
@@ -92,33 +101,16 @@ class LogProtocol(Protocol):
 class BatchedProtocol(LogProtocol):
     """A `LogProtocol` whose leader groups commands into batches and pipelines them."""
 
-    batch_max: int = parameter(
-        default=64,
-        scope="node",
-        at_least=1,
-        test_values=(1, 4),
-        doc="commands per batch; 1 disables batching",
-    )
-    batch_delay_s: float = parameter(
-        default=0.0,
-        scope="node",
+    batch_max: int = amount(64, "commands per batch; 1 disables batching", test_values=(1, 4))
+    batch_delay_s: float = duration(
+        0.0,
+        "longest wait to fill a batch; 0: one turn",
         at_least=0,
         test_ratios=(0, 0, 0, 0, 0, 0.02),
-        doc="longest wait to fill a batch; 0: one turn",
     )
-    pipeline_max: int = parameter(
-        default=256,
-        scope="node",
-        at_least=1,
-        test_values=(1, 4, 32),
-        doc="batches in flight at a time",
-    )
-    queue_max: int = parameter(
-        default=10_000,
-        scope="node",
-        at_least=1,
-        test_values=(3, *[10_000] * 7),
-        doc="commands, and reads, that a leader may queue",
+    pipeline_max: int = amount(256, "batches in flight at a time", test_values=(1, 4, 32))
+    queue_max: int = amount(
+        10_000, "commands, and reads, that a leader may queue", test_values=(3, *[10_000] * 7)
     )
 
     def search_space(self, context: SearchContext) -> SearchSpace:
@@ -152,41 +144,19 @@ def scaled_timeouts(protocol: Protocol, context: SearchContext) -> SearchSpace:
     return {name: values for name, values in space.items() if name in protocol.parameters}
 
 
-HEARTBEAT_S = parameter(
-    default=0.1,
-    scope="node",
-    above=0,
-    test_ratios=(1 / 3, 1 / 5),
-    doc="interval between a leader's heartbeats",
+HEARTBEAT_S = duration(0.1, "interval between a leader's heartbeats", test_ratios=(1 / 3, 1 / 5))
+ELECTION_TIMEOUT_S = duration(
+    (0.5, 1.0), "silence after which a leader is replaced", test_ratios=((1, 1.3), (1, 2), (1, 2))
 )
-ELECTION_TIMEOUT_S = parameter(
-    default=(0.5, 1.0),
-    scope="node",
-    above=0,
-    ascending=True,
-    test_ratios=((1, 1.3), (1, 2), (1, 2)),
-    doc="silence after which a leader is replaced",
+DEADLINE_S: Any = replace(
+    LogProtocol.parameters["deadline_s"], doc="a client gives up after this long"
 )
-RESEND_S = parameter(
-    default=0.5,
-    scope="node",
-    above=0,
-    test_ratios=(0.4, 1),
-    doc="wait before an unanswered message is resent",
+RESEND_S = duration(0.5, "wait before an unanswered message is resent", test_ratios=(0.4, 1))
+LAG_MAX = amount(
+    256, "entries kept below a snapshot for slow replicas", at_least=0, test_values=(0, 0, 1, 3, 10)
 )
-LAG_MAX = parameter(
-    default=256,
-    scope="node",
-    at_least=0,
-    test_values=(0, 0, 1, 3, 10),
-    doc="entries kept below a snapshot for slow replicas",
-)
-LOG_ENTRIES_MAX = parameter(
-    default=100_000,
-    scope="node",
-    at_least=1,
-    test_values=(50, *[100_000] * 3),
-    doc="entries at which the log is full",
+LOG_ENTRIES_MAX = amount(
+    100_000, "entries at which the log is full", test_values=(50, *[100_000] * 3)
 )
 SHARED = BatchedProtocol.parameters | {
     "heartbeat_s": HEARTBEAT_S,
@@ -236,9 +206,7 @@ class PreVoteProtocol(HeartbeatProtocol):
 
     later_parameters: ClassVar[tuple[str, ...]] = ("pre_vote",)
 
-    pre_vote: bool = parameter(
-        default=True, scope="node", doc="check that an election can be won before starting a ballot"
-    )
+    pre_vote: bool = setting(True, "check that an election can be won before starting a ballot")
 
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
         return () if self.pre_vote else None

@@ -3,10 +3,12 @@
 from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar, NamedTuple
 
-from concur.base import parameter
+from msgspec.structs import replace
+
+from concur.base import Protocol, Role
 from concur.errors import BadInput
 from concur.messages import Message
-from concur.parts.parameters import HeartbeatProtocol
+from concur.parts.parameters import HeartbeatProtocol, setting
 from concur.search_hints import SearchContext
 
 
@@ -34,10 +36,10 @@ class Profile(HeartbeatProtocol):
     suffix: ClassVar[str] = ""
     """That of a configuration file."""
 
-    resets: bool = parameter(
-        default=False,
+    resets: bool = setting(
+        False,
+        "a crash resets connections, as when a process is killed; false: the host goes silent",
         scope="cluster",
-        doc="a crash resets connections, as when a process is killed; false: the host goes silent",
     )
     snapshot_every = 100_000
     log_entries_max = 10**9
@@ -56,6 +58,10 @@ class Profile(HeartbeatProtocol):
     def wire_bytes(self, message: Message) -> int | None:
         """Return the size of the product's counterpart of a message; None if it is about equal."""
         return None
+
+    def roles(self) -> tuple[Role, ...]:
+        """Return the servers and the clients, which all connect over TCP."""
+        return tuple(replace(role, links="stream") for role in Protocol.roles(self))
 
     def require_whole_ticks(self) -> None:
         """Raise BadInput unless the product's configuration can express these timeouts."""

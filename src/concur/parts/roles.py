@@ -18,14 +18,14 @@ from typing import Any, ClassVar, TypeVar
 
 from msgspec.structs import replace
 
-from concur.base import Protocol, Role, Tags, parameter
+from concur.base import Protocol, Role, Tags
 from concur.effects import Ok, PeerDown, Start, Timer
 from concur.features import QUOTAS
 from concur.messages import Count, Message
 from concur.node import Node, on, seconds
 from concur.parts.client import Client, NotLeader, Operation, Read, Reply, Request
 from concur.parts.follower_reads import FollowerReads, ReadIndex, ReadIndexReply
-from concur.parts.parameters import HeartbeatProtocol
+from concur.parts.parameters import HeartbeatProtocol, duration, setting
 from concur.status import ReplicaStatus
 
 R = TypeVar("R", bound="RoleProtocol")
@@ -87,29 +87,21 @@ class RoleProtocol(HeartbeatProtocol):
     """Base class of protocols with witnesses and read replicas. `roles` calls `with_roles`."""
 
     later_parameters: ClassVar[tuple[str, ...]] = ROLE_PARAMETERS
-    replica: ClassVar[type[Node[Any]]]
     role_replica: ClassVar[type[Node[Any]]]
     """The subclass of `replica` that is also a `RoleReplica`."""
 
-    witnesses: tuple[str, ...] = parameter(
-        default=(),
-        scope="node",
-        untested=_DRAWN,
-        doc='voters that serve no clients and do not stay leader, such as ["r3"]',
+    witnesses: tuple[str, ...] = setting(
+        (), 'voters that serve no clients and do not stay leader, such as ["r3"]', untested=_DRAWN
     )
-    read_replicas: tuple[str, ...] = parameter(
-        default=(),
-        scope="node",
-        untested=_DRAWN,
-        doc='replicas beyond the voters that serve reads, such as ["r4"]',
+    read_replicas: tuple[str, ...] = setting(
+        (), 'replicas beyond the voters that serve reads, such as ["r4"]', untested=_DRAWN
     )
-    staleness_s: float = parameter(
-        default=0.0,
-        scope="node",
+    staleness_s: float = duration(
+        0.0,
+        "ask read replicas for local reads, at most this far behind; 0: linearizable reads",
         at_least=0,
         at_most=STALENESS_S_MAX,
         untested=_DRAWN,
-        doc="ask read replicas for local reads, at most this far behind; 0: linearizable reads",
     )
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
@@ -119,9 +111,12 @@ class RoleProtocol(HeartbeatProtocol):
     @property
     def supports_roles(self) -> bool:
         """False for a variant with nodes of its own, which `with_roles` would discard."""
-        owner = next(kind for kind in type(self).__mro__ if "role_replica" in vars(kind))
-        has_same_roles = issubclass(owner, RoleProtocol) and type(self).roles is owner.roles
-        return has_same_roles and issubclass(self.role_replica, self.replica)
+        kind = type(self)
+        owner = next(base for base in kind.__mro__ if "role_replica" in vars(base))
+        is_same = all(
+            getattr(kind, n, None) is getattr(owner, n, None) for n in ("roles", "client")
+        )
+        return is_same and issubclass(self.role_replica, self.replica)
 
     @property
     def has_roles(self) -> bool:

@@ -33,7 +33,7 @@ from typing import Any, ClassVar, Self, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from concur.base import Protocol, parameter
+from concur.base import Protocol
 from concur.effects import Timer
 from concur.errors import BadInput
 from concur.features import ANNOUNCED
@@ -49,7 +49,7 @@ from concur.parts.client import (
     Reply,
     Request,
 )
-from concur.parts.parameters import ONE_SITE_S, LogProtocol
+from concur.parts.parameters import ONE_SITE_S, LogProtocol, amount, duration, setting
 from concur.search_hints import SearchContext, SearchSpace
 from concur.values import Map
 
@@ -90,45 +90,22 @@ class RoutedProtocol(Protocol):
         "routing", "hedge_s", "hedge_budget", "probe_wait_s", "shard_size", "tenant_size",
     )  # fmt: skip
 
-    routing: str = parameter(
-        default="nearest",
-        scope="node",
-        one_of=POLICIES,
-        doc="how a client chooses the replica for a request",
+    routing: str = setting(
+        "nearest", "how a client chooses the replica for a request", one_of=POLICIES
     )
-    hedge_s: float | None = parameter(
-        default=None,
-        scope="node",
-        above=0,
-        test_ratios=(None, 0.02),
-        doc="wait before a hedged copy; None: the p95, up to 4 medians",
+    hedge_s: float | None = duration(
+        None, "wait before a hedged copy; None: the p95, up to 4 medians", test_ratios=(None, 0.02)
     )
-    hedge_budget: float = parameter(
-        default=0.1,
-        scope="node",
-        above=0,
-        at_most=1,
-        doc="largest share of requests that a client hedges",
+    hedge_budget: float = setting(
+        0.1, "largest share of requests that a client hedges", above=0, at_most=1
     )
-    probe_wait_s: float = parameter(
-        default=0.001,
-        scope="node",
-        above=0,
-        test_values=(0.0002,),
-        doc="wait for a probe's answer, beyond the round trip",
+    probe_wait_s: float = duration(
+        0.001, "wait for a probe's answer, beyond the round trip", test_values=(0.0002,)
     )
-    shard_size: int = parameter(
-        default=0,
-        scope="node",
-        at_least=0,
-        doc="replicas that each tenant uses (shuffle sharding); 0: all",
+    shard_size: int = amount(
+        0, "replicas that each tenant uses (shuffle sharding); 0: all", at_least=0
     )
-    tenant_size: int = parameter(
-        default=1,
-        scope="node",
-        at_least=1,
-        doc="consecutive simulated clients, or gateways, in one tenant",
-    )
+    tenant_size: int = amount(1, "consecutive simulated clients, or gateways, in one tenant")
 
     def problems(self, replicas: int) -> Iterable[str]:
         yield from super().problems(replicas)

@@ -7,9 +7,8 @@ protection from that, so it refuses a protocol whose `Tags.needs` has `SIGNATURE
 
 from typing import TypeVar
 
-from concur.base import parameter
 from concur.node import Node, seconds
-from concur.parts.parameters import BatchedProtocol
+from concur.parts.parameters import BatchedProtocol, duration
 
 SIGNATURES = "signatures"
 """The entry of `Tags.needs` for a protocol that models its signatures."""
@@ -23,28 +22,17 @@ class CrossFaultTolerant(BatchedProtocol):
     The simulator reads `delta_s` to tell whether a run is in anarchy (`concur.simulate.anarchy`).
     """
 
-    delta_s: float = parameter(
-        default=0.25,
+    delta_s: float = duration(
+        0.25,
+        "bound on the delay between correct replicas, disk included",
         scope="cluster",
-        above=0,
         test_ratios=(1 / 3,),
-        doc="bound on the delay between correct replicas, disk included",
     )
-    sign_s: float = parameter(
-        default=25e-6,
-        scope="node",
-        at_least=0,
-        at_most=1,
-        test_values=(0.0,),
-        doc="CPU time to make a signature",
+    sign_s: float = duration(
+        25e-6, "CPU time to make a signature", at_least=0, at_most=1, test_values=(0.0,)
     )
-    verify_s: float = parameter(
-        default=75e-6,
-        scope="node",
-        at_least=0,
-        at_most=1,
-        test_values=(0.0,),
-        doc="CPU time to verify a signature",
+    verify_s: float = duration(
+        75e-6, "CPU time to verify a signature", at_least=0, at_most=1, test_values=(0.0,)
     )
 
 

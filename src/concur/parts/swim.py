@@ -31,12 +31,13 @@ from typing import Annotated, Literal, TypeVar
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from concur.base import Protocol, parameter
+from concur.base import Protocol
 from concur.effects import Timer
 from concur.errors import BadInput
 from concur.messages import COUNT_MAX, Count, Message
 from concur.node import Node, durable, invariant, on, seconds
 from concur.numerics import log
+from concur.parts.parameters import amount, duration, setting
 from concur.values import Map, Set
 
 NAME_LENGTH_MAX = 256
@@ -198,24 +199,12 @@ class SwimProtocol(Protocol):
     0.5
     """
 
-    probe_s: float = parameter(
-        default=1.0, scope="node", above=0, doc="time between a member's probes"
-    )
-    probe_timeout_s: float = parameter(
-        default=0.5, scope="node", above=0, doc="wait for an ack before probing indirectly"
-    )
-    indirect_probes: int = parameter(
-        default=3, scope="node", at_least=0, doc="relays of an indirect probe"
-    )
-    suspicion_periods: int = parameter(
-        default=4, scope="node", at_least=1, doc="least periods from suspicion to death"
-    )
-    member_sync_periods: int = parameter(
-        default=30, scope="node", at_least=1, doc="periods between exchanges of the member list"
-    )
-    lifeguard: bool = parameter(
-        default=True, scope="node", doc="guard against accusations by slow members"
-    )
+    probe_s: float = duration(1.0, "time between a member's probes")
+    probe_timeout_s: float = duration(0.5, "wait for an ack before probing indirectly")
+    indirect_probes: int = amount(3, "relays of an indirect probe", at_least=0)
+    suspicion_periods: int = amount(4, "least periods from suspicion to death")
+    member_sync_periods: int = amount(30, "periods between exchanges of the member list")
+    lifeguard: bool = setting(True, "guard against accusations by slow members")
 
     def problems(self, replicas: int) -> Iterable[str]:
         if self.probe_timeout_s >= self.probe_s:

@@ -23,7 +23,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from concur.base import Role, Tags
+from concur.base import Tags
 from concur.effects import PeerDown, Timer
 from concur.messages import Command, Message
 from concur.node import on, seconds
@@ -253,7 +253,7 @@ class Etcd(Profile, Raft):
     settable = ("pre_vote",)
     ports = (2379, 2380)
     suffix = ".yaml"
-    replica = EtcdMember
+    replica, client = EtcdMember, EtcdClient
 
     heartbeat_s: float = cluster_wide("heartbeat_s", test_ratios=(1 / 8, 1 / 10))
     election_timeout_s: tuple[float, float] = cluster_wide(
@@ -286,12 +286,6 @@ class Etcd(Profile, Raft):
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
         majority = replicas // 2 + 1
         return RequestPath("forwarded", majority, rounds=2), RequestPath("forwarded", majority)
-
-    def roles(self) -> tuple[Role, ...]:
-        return (
-            Role("replica", self.replica, "r", links="stream"),
-            Role("client", EtcdClient, "c", "clients", "client", cost="client", links="stream"),
-        )
 
     def wire_bytes(self, message: Message) -> int | None:
         """A Raft message in its HTTP chunk has 61 bytes, but appends have a compact stream."""

@@ -40,18 +40,19 @@ does, with a view change. A sequencer skips a flush if it has stamped a message 
 and after a long idle period it stops flushing until the leader asks.
 """
 
-from typing import Any, ClassVar, cast
+from typing import cast
 
 import msgspec
 
-from concur.base import Role, Tags, parameter
+from concur.base import Role
 from concur.effects import Snapshot, Start, Timer
 from concur.errors import BadInput
 from concur.exercises import Exercise, standard_exercises
 from concur.logs import Mark
 from concur.messages import Message
-from concur.node import Node, on, seconds
+from concur.node import on, seconds
 from concur.parts.ordered import EARLY_MAX, EndHost, EndSession, Sequencer, Session, Stamped, no_op
+from concur.parts.parameters import amount, duration
 from concur.protocols.nopaxos import NOPaxos
 from concur.protocols.nopaxos.client import NOPaxosClient
 from concur.protocols.nopaxos.messages import RequestReply, ViewChange
@@ -458,33 +459,19 @@ class Hydra(NOPaxos):
     summary = "Several switches order commands by their clocks; the rest is NOPaxos."
     situations = (*NOPaxos.situations, "sequencer_left_out")
     paper = "Choi and others, Hydra, NSDI 2023"
-    tags = Tags(
-        leader=True,
-        durable=False,
-        recovers_wiped=True,
-        needs=("sequencer", "synchronized_clock"),
+    tags = msgspec.structs.replace(NOPaxos.tags, needs=("sequencer", "synchronized_clock"))
+
+    sequencers: int = amount(2, "number of sequencers", scope="cluster", at_most=64)
+    flush_s: float = duration(
+        0.002, "interval at which an idle sequencer announces its clock", test_values=(0.005,)
+    )
+    silence_s: float = duration(
+        0.1, "time after which a sequencer that blocks delivery is excluded"
     )
 
-    sequencers: int = parameter(
-        default=2, scope="cluster", at_least=1, at_most=64, doc="number of sequencers"
-    )
-    flush_s: float = parameter(
-        default=0.002,
-        scope="node",
-        above=0,
-        test_values=(0.005,),
-        doc="interval at which an idle sequencer announces its clock",
-    )
-    silence_s: float = parameter(
-        default=0.1,
-        scope="node",
-        above=0,
-        doc="time after which a sequencer that blocks delivery is excluded",
-    )
-
-    replica: ClassVar[type[Node["NOPaxos"]]] = HydraReplica
-    client: ClassVar[type[NOPaxosClient]] = HydraClient
-    end_host: ClassVar[type[EndHost[Any]]] = ClockedEndHost
+    replica = HydraReplica
+    client = HydraClient
+    end_host = ClockedEndHost
 
     def exercises(self) -> tuple[Exercise, ...]:
         return standard_exercises(self.tags, timeouts="flush=2", failover="flush=2,leader=1")

@@ -42,11 +42,12 @@ from collections.abc import Iterable
 
 import msgspec
 
-from concur.base import Protocol, Role, Tags, parameter
+from concur.base import Protocol, Tags
 from concur.effects import Invoke, Ok, Start, Timer
 from concur.logs import Log
 from concur.messages import Command, Message
 from concur.node import Node, on
+from concur.parts.parameters import duration, setting
 from concur.status import Cell
 from concur.values import Map
 
@@ -377,6 +378,7 @@ class JITPaxos2020(Protocol):
     summary = "Just-In-Time Paxos as it was specified, to show how it breaks."
     paper = "kuujo, Just-In-Time Paxos (a TLA+ specification), 2020"
     write_cost = ("1", "N+1")
+    replica, client = Replica, Client
     tags = Tags(
         exhibit=True,
         durable=False,
@@ -386,18 +388,14 @@ class JITPaxos2020(Protocol):
         tolerates=("reordering",),
     )
 
-    repaired: tuple[str, ...] = parameter(
-        default=(),
+    repaired: tuple[str, ...] = setting(
+        (),
+        "the defects to fix (J1 to J5, J8)",
         scope="cluster",
         untested="it selects the defects to exhibit",
-        doc="the defects to fix (J1 to J5, J8)",
     )
-    view_change_s: tuple[float, float] = parameter(
-        default=(0.5, 5.0),
-        scope="node",
-        above=0,
-        ascending=True,
-        doc="interval between view change requests",
+    view_change_s: tuple[float, float] = duration(
+        (0.5, 5.0), "interval between view change requests"
     )
 
     def problems(self, replicas: int) -> Iterable[str]:
@@ -409,9 +407,3 @@ class JITPaxos2020(Protocol):
         if not isinstance(node, Replica):
             return None
         return [Cell(str(at), entry.value) for at, entry in node.log.items()]
-
-    def roles(self) -> tuple[Role, ...]:
-        return (
-            Role("replica", Replica, "r"),
-            Role("client", Client, "c", "clients", place="client", cost="client"),
-        )

@@ -27,16 +27,16 @@ found, and its text was not available, so **no rule here was checked against a p
 design follows summaries of the paper, and NOPaxos wherever they leave something open.
 """
 
-from collections.abc import Mapping
-from typing import Any, ClassVar
+from typing import ClassVar
 
 import msgspec
 
-from concur.base import Role, Tags, parameter
+from concur.base import Role
 from concur.effects import Timer
-from concur.node import Node, invariant, on, seconds
+from concur.node import invariant, on, seconds
 from concur.parts.client import Overloaded, Reply, Request
 from concur.parts.ordered import EndHost, Sequencer, Stamped
+from concur.parts.parameters import amount, duration
 from concur.protocols.nopaxos import NOPaxos
 from concur.protocols.nopaxos.client import committed_reply, keep_newest
 from concur.protocols.nopaxos.messages import RequestReply
@@ -171,47 +171,26 @@ class MRTOM(NOPaxos):
     paper = "Mostly Reliable Totally Ordered Multicast"
     write_cost = ("1", "2N+2")
     situations = (*NOPaxos.situations, "sent_again", "not_kept")
-    tags = Tags(
-        leader=True,
-        durable=False,
-        recovers_wiped=True,
-        needs=("sequencer", "programmable_switch"),
-    )
+    tags = msgspec.structs.replace(NOPaxos.tags, needs=("sequencer", "programmable_switch"))
 
     # A process that forgets a message before the replies arrive makes its client time out.
-    cluster_defaults: ClassVar[Mapping[str, Any]] = {
+    cluster_defaults = {
         "sequencer": "process",
         "again_s": 0.02,
         "drop_after_s": 0.08,
     }
 
     drop_after_s = 0.002
-    again_s: float = parameter(
-        default=0.0005,
-        scope="node",
-        above=0,
-        test_values=(0.002,),
-        doc="interval at which the switch resends unacknowledged messages",
+    again_s: float = duration(
+        0.0005, "interval at which the switch resends unacknowledged messages", test_values=(0.002,)
     )
-    again_max: int = parameter(
-        default=8, scope="node", at_least=1, doc="most retransmissions per message"
-    )
-    kept_max: int = parameter(
-        default=4096,
-        scope="node",
-        at_least=1,
-        doc="most messages that the switch keeps; it only orders the rest",
-    )
-    kept_bytes_max: int = parameter(
-        default=1400,
-        scope="node",
-        at_least=1,
-        doc="largest command that the switch keeps (one packet)",
-    )
+    again_max: int = amount(8, "most retransmissions per message")
+    kept_max: int = amount(4096, "most messages that the switch keeps; it only orders the rest")
+    kept_bytes_max: int = amount(1400, "largest command that the switch keeps (one packet)")
 
-    replica: ClassVar[type[Node["NOPaxos"]]] = MRTOMReplica
+    replica = MRTOMReplica
     switch: ClassVar[type[Switch]] = Switch
-    end_host: ClassVar[type[EndHost[Any]]] = SwitchEndHost
+    end_host = SwitchEndHost
 
     def roles(self) -> tuple[Role, ...]:
         replica, _, client = super().roles()

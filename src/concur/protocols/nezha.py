@@ -48,11 +48,11 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from concur.base import Tags, parameter
 from concur.effects import Timer
 from concur.exercises import Exercise, standard_exercises
 from concur.node import invariant, on, seconds
 from concur.parts.client import Request
+from concur.parts.parameters import duration
 from concur.protocols.jit_paxos import JITPaxos
 from concur.protocols.jit_paxos.client import JITClient
 from concur.protocols.jit_paxos.messages import Guess
@@ -165,14 +165,12 @@ class Nezha(JITPaxos):
     summary = "Clocks order commands, and replicas hold them back until the order is known."
     paper = "Geng et al., Nezha, PVLDB 16(4), 2022"
     write_cost = ("1", "2N")
-    tags = Tags(leader=True, needs=("synchronized_clock",))
 
-    hold_s: float = parameter(
-        default=0.0002,
-        scope="node",
+    hold_s: float = duration(
+        0.0002,
+        "time from sending to the deadline: slightly above the client-to-replica delay",
         at_least=0,
         test_values=(0.0, 0.001),
-        doc="time from sending to the deadline: slightly above the client-to-replica delay",
     )
 
     replica = NezhaReplica

@@ -64,13 +64,14 @@ then serves clients. A cluster of 2f+1 replicas tolerates a total of f lost disk
 
 import msgspec
 
-from concur.base import Circumstances, Protocol, Role, Tags, parameter
+from concur.base import Circumstances, Protocol, Tags
 from concur.effects import Definite, Indefinite, Invoke, Ok, Outcome, Start, Timer
 from concur.errors import BadInput
 from concur.exercises import CONFLICT, Exercise, standard_exercises
 from concur.messages import Command, Count, Message
 from concur.node import Node, durable, invariant, on, seconds
 from concur.parts.admission import set_retry_timer
+from concur.parts.parameters import amount, duration
 from concur.quorums import majority
 from concur.status import Cell
 from concur.values import Map, Set
@@ -478,34 +479,16 @@ class Paxos(Protocol):
     write_cost = ("3", "5N-3")
     situations = ("ballot",)
     tags = Tags(log=False, recovers_wiped=False)
+    replica, client = Replica, PaxosClient
 
-    ballot_s: float = parameter(
-        default=0.5,
-        scope="node",
-        above=0,
-        doc="a proposer tries a higher ballot after 1 to 2 times this",
+    ballot_s: float = duration(0.5, "a proposer tries a higher ballot after 1 to 2 times this")
+    back_off_s: float = duration(
+        0.05, "base wait of a rejected proposer; doubles with each attempt"
     )
-    back_off_s: float = parameter(
-        default=0.05,
-        scope="node",
-        above=0,
-        doc="base wait of a rejected proposer; doubles with each attempt",
-    )
-    retry_s: float = parameter(
-        default=1.0, scope="node", above=0, doc="time after which a client tries the next replica"
-    )
-    deadline_s: float = parameter(
-        default=10.0,
-        scope="node",
-        above=0,
-        doc="time after which a client reports an indefinite outcome",
-    )
-    waiting_max: int = parameter(
-        default=1000, scope="node", at_least=1, doc="most pending requests per replica"
-    )
-    in_flight_max: int = parameter(
-        default=8, scope="node", at_least=1, doc="most commands in flight per client"
-    )
+    retry_s: float = duration(1.0, "time after which a client tries the next replica")
+    deadline_s: float = duration(10.0, "time after which a client reports an indefinite outcome")
+    waiting_max: int = amount(1000, "most pending requests per replica")
+    in_flight_max: int = amount(8, "most commands in flight per client")
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Return as symmetric the replicas that no client contacts.
@@ -536,9 +519,3 @@ class Paxos(Protocol):
         if node.vote is not None:
             cells.append(Cell(f"vote {node.vote.ballot[0]}", node.vote.value, False))
         return cells if node.chosen is None else [*cells, Cell("chosen", node.chosen, True)]
-
-    def roles(self) -> tuple[Role, ...]:
-        return (
-            Role("replica", Replica, "r"),
-            Role("client", PaxosClient, "c", "clients", place="client", cost="client"),
-        )

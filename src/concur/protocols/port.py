@@ -56,14 +56,13 @@ available.
 another round, at a newer versionstamp. That can be the first read of a new client.
 """
 
-from concur.base import Tags
 from concur.effects import Start
 from concur.exercises import Exercise, standard_exercises
 from concur.messages import Count
 from concur.node import durable, on
 from concur.parts.transactions import client, server
 from concur.parts.transactions.messages import Get, Request, Values, Version
-from concur.parts.transactions.protocol import VERSIONS_MAX, ShardedProtocol
+from concur.parts.transactions.protocol import VERSIONS_MAX, ShardedProtocol, single_copy_tags
 from concur.parts.transactions.rounds import Task
 from concur.parts.transactions.store import Versions, latest, snapshot_at, with_writes
 from concur.values import Map
@@ -187,12 +186,7 @@ class PORT(ShardedProtocol):
     paper = "Lu, Sen and Lloyd, OSDI 2020"
     write_cost = ("1", "2")
     situations = ("write_omitted", "version_collected")
-    tags = Tags(
-        consistency="strong-session-serializable",
-        ordering="none",
-        crash_tolerant=False,
-        recovers_wiped=False,
-    )
+    tags = single_copy_tags("strong-session-serializable")
     serves = {"transactions": ("ReadOnly", "Write")}
     why_simulated = "omits acknowledged writes, such as a new client's first one to an existing key"
     server, client = Server, Client

@@ -57,9 +57,9 @@ again. `concur.parts.transactions` has the other limits.
 
 from msgspec.structs import replace
 
-from concur.base import Tags, parameter
 from concur.messages import decode, digest, encode
 from concur.node import on
+from concur.parts.parameters import amount, choice
 from concur.parts.transactions.client import CommitClient
 from concur.parts.transactions.commit import Committer
 from concur.parts.transactions.messages import (
@@ -74,7 +74,7 @@ from concur.parts.transactions.messages import (
     Values,
     Version,
 )
-from concur.parts.transactions.protocol import VERSIONS_MAX, CommitProtocol
+from concur.parts.transactions.protocol import VERSIONS_MAX, CommitProtocol, single_copy_tags
 from concur.parts.transactions.rounds import Task
 from concur.parts.transactions.server import Participant
 from concur.parts.transactions.store import UNWRITTEN, latest, with_writes, writers
@@ -220,34 +220,26 @@ class RAMP(CommitProtocol):
     paper = "Bailis et al., SIGMOD 2014"
     write_cost = ("2", "4")
     situations = ("transaction_recovery", "version_collected", "Server on GetVersions")
-    tags = Tags(
-        consistency="strong-session-read-atomic",
-        ordering="none",
-        crash_tolerant=False,
-        recovers_wiped=False,
-    )
+    tags = single_copy_tags("strong-session-read-atomic")
     cluster_defaults = {"late_writes": "retry"}
     server, client = Server, Client
 
-    variant: str = parameter(
-        default="fast",
+    variant: str = choice(
+        ("fast", "small", "hybrid"),
+        "metadata of a version: its transaction's keys, nothing, or a Bloom filter",
         scope="cluster",
-        one_of=("fast", "small", "hybrid"),
-        doc="metadata of a version: its transaction's keys, nothing, or a Bloom filter",
     )
-    bloom_bytes: int = parameter(
-        default=32,
+    bloom_bytes: int = amount(
+        32,
+        "size of the hybrid variant's Bloom filter",
         scope="cluster",
-        at_least=1,
         at_most=1024,
         test_values=(1,),
-        doc="size of the hybrid variant's Bloom filter",
     )
-    late_writes: str = parameter(
-        default="accept",
+    late_writes: str = choice(
+        ("accept", "retry"),
+        "a write below the key's latest timestamp commits unseen, or is repeated",
         scope="cluster",
-        one_of=("accept", "retry"),
-        doc="a write below the key's latest timestamp commits unseen, or is repeated",
     )
     versions_max: int = VERSIONS_MAX
 

@@ -17,7 +17,7 @@ acknowledged, so it never responds again rather than serve a state without them.
 Replication Revisited", "NOPaxos" and "Scaling Replicated State Machines with Compartmentalization".
 """
 
-from concur.base import Circumstances, Role, Tags
+from concur.base import Circumstances, Role, Tags, client_role
 from concur.effects import Snapshot, Start
 from concur.logs import Log, Mark
 from concur.messages import Command
@@ -120,7 +120,4 @@ class Unreplicated(LogProtocol):
         return (world.config.role("client"),)
 
     def roles(self) -> tuple[Role, ...]:
-        return (
-            Role("server", Server, "r", 1),
-            Role("client", UnreplicatedClient, "c", "clients", place="client", cost="client"),
-        )
+        return Role("server", Server, "r", 1), client_role(UnreplicatedClient)

@@ -26,13 +26,13 @@ shuffles the servers that it is given.
 from collections.abc import Iterable, Mapping
 from functools import cached_property
 
-from concur.base import Role, Tags, parameter
+from concur.base import Tags
 from concur.effects import LinkUp, PeerDown, Timer
 from concur.messages import Command, Count, Message
 from concur.node import on, seconds
 from concur.parts.client import Request
 from concur.parts.connected import Answer, Call, ConnectedClient, ConnectedServer, Forward
-from concur.parts.parameters import cluster_wide
+from concur.parts.parameters import cluster_wide, duration, setting
 from concur.parts.profile import Member, Profile, request_deadline_s
 from concur.protocols.zab import Zab
 from concur.protocols.zab.messages import Ack, AckEpoch, Notification, Ping, Pong, Propose
@@ -262,25 +262,23 @@ class ZooKeeper(Profile, Zab):
     heartbeats_per_tick = 2
     ports = (2181, 2888, 3888)
     suffix = ".cfg"
-    replica = ZooKeeperServer
+    replica, client = ZooKeeperServer, ZooKeeperClient
 
     heartbeat_s: float = cluster_wide("heartbeat_s", default=1.0, doc="half of tickTime")
     election_timeout_s: tuple[float, float] = cluster_wide(
         "election_timeout_s", default=(10.0, 10.0), test_ratios=((1, 1),),
         doc="syncLimit ticks, given twice",
     )  # fmt: skip
-    reconnect_s_max: float = parameter(
-        default=1.0,
-        scope="node",
-        above=0,
+    reconnect_s_max: float = duration(
+        1.0,
+        "a client waits for a random time up to this before it reconnects",
         test_ratios=(0.1, 1),
-        doc="a client waits for a random time up to this before it reconnects",
     )
-    read_replicas: tuple[str, ...] = parameter(
-        default=(),
+    read_replicas: tuple[str, ...] = setting(
+        (),
+        'observers, which follow the voters and serve clients, such as ["r4"]',
         scope="cluster",
         untested="it depends on the number of replicas",
-        doc='observers, which follow the voters and serve clients, such as ["r4"]',
     )
 
     @property
@@ -303,14 +301,6 @@ class ZooKeeper(Profile, Zab):
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
         return RequestPath("nearest"), RequestPath("forwarded", replicas // 2 + 1)
-
-    def roles(self) -> tuple[Role, ...]:
-        return (
-            Role("replica", self.replica, "r", links="stream"),
-            Role(
-                "client", ZooKeeperClient, "c", "clients", "client", cost="client", links="stream"
-            ),
-        )
 
     @property
     def session_timeout_ms(self) -> int:

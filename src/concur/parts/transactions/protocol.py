@@ -4,13 +4,13 @@ from collections.abc import Iterable
 from functools import cached_property, lru_cache
 from typing import Any, ClassVar, TypeVar
 
-from concur.base import Protocol, Role, parameter
+from concur.base import Protocol, Role, Tags, client_role
 from concur.effects import Decide, Observe
 from concur.exercises import Exercise, standard_exercises
 from concur.machines.base import Machine
 from concur.messages import digest
 from concur.node import Config, Node
-from concur.parts.parameters import DEADLINE_RATIOS, LogProtocol, scaled_timeouts
+from concur.parts.parameters import DEADLINE_S, LogProtocol, amount, duration, scaled_timeouts
 from concur.parts.transactions.messages import ABORTED, COMMITTED
 from concur.properties import Broken, Property
 from concur.search_hints import SearchContext, SearchSpace
@@ -19,17 +19,21 @@ from concur.values import Map
 PREFIXES = "rstuvwxy"
 """The replicas of the first shard are r1, r2 ..., those of the second s1, s2 ..., and so on."""
 
-SHARDS = parameter(
-    default=2,
+SHARDS = amount(
+    2,
+    "shards; each has its own replicas",
     scope="cluster",
-    at_least=1,
     at_most=len(PREFIXES),
     test_values=(1, 2, 2, 2, 3, 4),
-    doc="shards; each has its own replicas",
 )
-VERSIONS_MAX = parameter(
-    default=32, scope="node", at_least=1, doc="versions of a key that a server keeps"
-)
+VERSIONS_MAX = amount(32, "versions of a key that a server keeps")
+
+
+def single_copy_tags(consistency: str) -> Tags:
+    """Return the tags of a protocol in which no other server can stand in for one that fails."""
+    return Tags(
+        consistency=consistency, ordering="none", crash_tolerant=False, recovers_wiped=False
+    )
 
 
 class AtomicCommitment(Property):
@@ -64,20 +68,12 @@ class ShardedProtocol(Protocol):
 
     serves = {"transactions": ("ReadOnly", "Write", "WriteOnly", "ReadWrite")}
 
-    retry_s: float = parameter(
-        default=LogProtocol.retry_s,
-        scope="node",
-        above=0,
+    retry_s: float = duration(
+        LogProtocol.retry_s,
+        "unanswered requests are repeated after this long",
         test_ratios=(0.15, 0.2, 0.4),
-        doc="unanswered requests are repeated after this long",
     )
-    deadline_s: float = parameter(
-        default=LogProtocol.deadline_s,
-        scope="node",
-        above=0,
-        test_ratios=DEADLINE_RATIOS,
-        doc="a client gives up after this long",
-    )
+    deadline_s: float = DEADLINE_S
 
     interactive: ClassVar[bool] = False
     """Whether the client also takes the steps of `concur.parts.transactions.steps`."""
@@ -87,7 +83,6 @@ class ShardedProtocol(Protocol):
 
     # Mutants replace one of these and nothing else.
     server: ClassVar[type[Node[Any]]]
-    client: ClassVar[type[Node[Any]]]
 
     def replicated_shards(self) -> int | None:
         """Return the number of shards that `replicas` servers hold each, or None if each of the
@@ -100,7 +95,7 @@ class ShardedProtocol(Protocol):
         return (
             Role("replica", self.server, PREFIXES[0]),
             *(Role(f"shard-{number}", self.server, prefix) for number, prefix in further),
-            Role("client", self.client, "c", "clients", place="client", cost="client"),
+            client_role(self.client),
         )
 
     def groups(self, config: Config) -> tuple[tuple[str, ...], ...]:
@@ -132,16 +127,12 @@ class CommitProtocol(ShardedProtocol):
         The aborts after which a client reports that a transaction has failed.
     """
 
-    recovery_s: float = parameter(
-        default=1.0,
-        scope="node",
-        above=0,
+    recovery_s: float = duration(
+        1.0,
+        "servers finish a transaction that stays prepared this long",
         test_ratios=(0.02, 0.3, 0.5, 1),
-        doc="servers finish a transaction that stays prepared this long",
     )
-    attempts_max: int = parameter(
-        default=10, scope="node", at_least=1, doc="aborts after which a transaction fails"
-    )
+    attempts_max: int = amount(10, "aborts after which a transaction fails")
 
     def properties(self) -> tuple[Property, ...]:
         return (AtomicCommitment(),)

@@ -64,12 +64,18 @@ local reads can therefore stay stale. A deleted key keeps its tag forever.
 A replica queues nothing, and keeps nothing about a client.
 """
 
-from typing import Any, ClassVar
+from typing import ClassVar
 
-from concur.base import Circumstances, Protocol, Role, Tags, parameter
+from concur.base import Circumstances, Protocol, Tags
 from concur.exercises import Exercise, standard_exercises
-from concur.node import Node
-from concur.parts.parameters import DEADLINE_RATIOS, RESEND_S, LogProtocol, scaled_timeouts
+from concur.parts.parameters import (
+    DEADLINE_S,
+    RESEND_S,
+    LogProtocol,
+    amount,
+    duration,
+    scaled_timeouts,
+)
 from concur.properties import Property
 from concur.protocols.abd.audit import audit
 from concur.protocols.abd.client import Client
@@ -127,31 +133,16 @@ class ABD(Protocol):
         "register": ("Read", "Write"),
     }
 
-    retry_s: float = parameter(
-        default=LogProtocol.retry_s,
-        scope="node",
-        above=0,
-        doc="a client repeats a phase after this long",
-    )
-    deadline_s: float = parameter(
-        default=LogProtocol.deadline_s,
-        scope="node",
-        above=0,
-        test_ratios=DEADLINE_RATIOS,
-        doc="a client gives up after this long",
-    )
+    retry_s: float = duration(LogProtocol.retry_s, "a client repeats a phase after this long")
+    deadline_s: float = DEADLINE_S
     resend_s: float = RESEND_S
-    chunk_bytes_max: int = parameter(
-        default=LogProtocol.chunk_bytes_max,
-        scope="node",
-        at_least=1,
-        at_most=1 << 25,
-        doc="bytes of registers per message of a catch-up",
+    chunk_bytes_max: int = amount(
+        LogProtocol.chunk_bytes_max, "bytes of registers per message of a catch-up", at_most=1 << 25
     )
 
     # Mutants replace one of these and nothing else.
-    replica: ClassVar[type[Node[Any]]] = Replica
-    client: ClassVar[type[Node[Any]]] = Client
+    replica = Replica
+    client = Client
 
     def exercises(self) -> tuple[Exercise, ...]:
         return standard_exercises(
@@ -165,12 +156,6 @@ class ABD(Protocol):
         if not isinstance(node, Replica):
             return None
         return [Cell(f"tag {each.tag[0]}", each.body) for each in node.registers.values()]
-
-    def roles(self) -> tuple[Role, ...]:
-        return (
-            Role("replica", self.replica, "r"),
-            Role("client", self.client, "c", "clients", place="client", cost="client"),
-        )
 
     def properties(self) -> tuple[Property, ...]:
         """Return none: there are no slots and no leaders, and drivers check the history."""

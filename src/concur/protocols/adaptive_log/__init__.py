@@ -61,13 +61,12 @@ The number of voters is the operator's. Learning starts afresh when the nodes to
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import ClassVar, Self
+from typing import Self
 
 from msgspec.structs import replace
 
-from concur.base import Role, parameter
 from concur.errors import BadInput
-from concur.node import Node
+from concur.parts.parameters import amount, duration, setting
 from concur.protocols.adaptive_log.epochs import OBJECTIVES
 from concur.protocols.adaptive_log.measuring import MeasuringClient
 from concur.protocols.adaptive_log.placement import NODES_MAX, survives
@@ -103,91 +102,60 @@ class AdaptiveLog(VirtualLog):
     later_parameters = (*VirtualLog.later_parameters, "spares_follow")
     covered_in_ = VirtualLog  # whose tests reach the inherited handlers
 
-    objective: str = parameter(
-        default="latency_ms_mean",
-        scope="node",
-        one_of=OBJECTIVES,
-        doc="what to minimise, as clients measure it",
+    objective: str = setting(
+        "latency_ms_mean", "what to minimise, as clients measure it", one_of=OBJECTIVES
     )
-    arms: tuple[str, ...] = parameter(
-        default=("raft", "epaxos"),
-        scope="node",
+    arms: tuple[str, ...] = setting(
+        ("raft", "epaxos"),
+        'the loglets to choose from, such as "raft:reads=lease"',
         test_values=[("multi-paxos", "zab", "native-loglet")],
-        doc='the loglets to choose from, such as "raft:reads=lease"',
     )
-    leaders: tuple[str, ...] = parameter(
-        default=(),
-        scope="node",
+    leaders: tuple[str, ...] = setting(
+        (),
+        "the replicas that it may choose as leader; empty: every member",
         test_values=[("r1", "r2")],
-        doc="the replicas that it may choose as leader; empty: every member",
     )
-    priors: tuple[float, ...] = parameter(
-        default=(),
-        scope="node",
+    priors: tuple[float, ...] = setting(
+        (),
+        "each arm's objective under the first load, as a search found it",
         above=0,
         test_values=[(2.0, 1.0)],
-        doc="each arm's objective under the first load, as a search found it",
     )
-    advise: bool = parameter(
-        default=False, scope="node", doc="only report the choice; never switch"
+    advise: bool = setting(False, "only report the choice; never switch")
+    epoch_s: float = duration(2.0, "time between two choices", at_least=0.01)
+    epoch_requests: int = amount(20, "an epoch with fewer requests lasts up to five times as long")
+    horizon_s: float = duration(30.0, "time within which a switch must repay its cost")
+    gain_min: float = setting(
+        0.03, "share of the objective that a switch must also gain", at_least=0, at_most=1
     )
-    epoch_s: float = parameter(
-        default=2.0, scope="node", at_least=0.01, doc="time between two choices"
+    exploration: float = setting(
+        1.0, "optimism about an arm, in standard deviations; 0: no trials", at_least=0
     )
-    epoch_requests: int = parameter(
-        default=20,
-        scope="node",
-        at_least=1,
-        doc="an epoch with fewer requests lasts up to five times as long",
+    hold_epochs_max: int = amount(
+        256, "longest wait between switches, which doubles on a steady load", at_least=0
     )
-    horizon_s: float = parameter(
-        default=30.0, scope="node", above=0, doc="time within which a switch must repay its cost"
-    )
-    gain_min: float = parameter(
-        default=0.03,
-        scope="node",
-        at_least=0,
-        at_most=1,
-        doc="share of the objective that a switch must also gain",
-    )
-    exploration: float = parameter(
-        default=1.0,
-        scope="node",
-        at_least=0,
-        doc="optimism about an arm, in standard deviations; 0: no trials",
-    )
-    hold_epochs_max: int = parameter(
-        default=256,
-        scope="node",
-        at_least=0,
-        doc="longest wait between switches, which doubles on a steady load",
-    )
-    survive: int | str | None = parameter(
-        default=None,
-        scope="node",
+    survive: int | str | None = setting(
+        None,
+        'move the voters, but survive the loss of this many, or of a "region"; None: no moves',
         at_least=0,
         test_values=(None, None, 1),
-        doc='move the voters, but survive the loss of this many, or of a "region"; None: no moves',
     )
-    regions: tuple[str, ...] = parameter(
-        default=(),
-        scope="node",
+    regions: tuple[str, ...] = setting(
+        (),
+        'where the replicas are, such as ["r1=paris"]; default: as in the network',
         untested="the network gives them",
-        doc='where the replicas are, such as ["r1=paris"]; default: as in the network',
     )
-    leases: bool = parameter(
-        default=False,
-        scope="node",
-        doc="assume bounded clock drift, and add Raft and CRAQ with leases to arms",
+    leases: bool = setting(
+        False, "assume bounded clock drift, and add Raft and CRAQ with leases to arms"
     )
-    spares_follow: bool = parameter(
-        default=False,
-        scope="node",
+    spares_follow: bool = setting(
+        False,
+        "spares are read replicas: they follow the log, and need no snapshot for a move",
         test_values=(False, False, True),
-        doc="spares are read replicas: they follow the log, and need no snapshot for a move",
     )
 
-    replica: ClassVar[type[Node[VirtualLog]]] = AdaptiveReplica
+    replica = AdaptiveReplica
+    client = MeasuringClient
 
     @property
     def moves_members(self) -> bool:
@@ -261,7 +229,3 @@ class AdaptiveLog(VirtualLog):
                 continue
             tolerance = min(tolerance, loglet.crash_tolerance(replicas))
         return tolerance
-
-    def roles(self) -> tuple[Role, ...]:
-        replica, client, operator = super().roles()
-        return replica, replace(client, node=MeasuringClient), operator

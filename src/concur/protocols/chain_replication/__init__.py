@@ -84,10 +84,10 @@ from typing import ClassVar, Self
 
 from msgspec.structs import replace
 
-from concur.base import Circumstances, Role, Tags, parameter
+from concur.base import Circumstances, Role, Tags
 from concur.exercises import Exercise, standard_exercises
-from concur.node import Node
 from concur.parts import parameters as shared
+from concur.parts.parameters import amount, choice, duration
 from concur.protocols.chain_replication.audit import audit
 from concur.protocols.chain_replication.client import ChainClient
 from concur.protocols.chain_replication.master import Master
@@ -130,42 +130,32 @@ class ChainReplication(shared.BatchedProtocol):
     promises = staticmethod(promises)
     audit = staticmethod(audit)
 
-    chain_length: int | None = parameter(
-        default=None,
+    chain_length: int | None = amount(
+        None,
+        "members of the chain, at least a majority; the other replicas are spares; None: all",
         scope="cluster",
-        at_least=1,
-        doc="members of the chain, at least a majority; the other replicas are spares; None: all",
     )
-    reads: str = parameter(
-        default="lease",
-        scope="node",
-        one_of=("lease", "quorum"),
-        doc="how a member knows that it has not been removed: a lease, or a heartbeat round",
+    reads: str = choice(
+        ("lease", "quorum"),
+        "how a member knows that it has not been removed: a lease, or a heartbeat round",
     )
-    clock_drift_ppm_max: int = parameter(
-        default=200,
-        scope="node",
+    clock_drift_ppm_max: int = amount(
+        200,
+        "bound on this node's clock drift that leases assume, in parts per million",
         at_least=0,
         at_most=100_000,
         test_values=(200, 200, 50_000),
-        doc="bound on this node's clock drift that leases assume, in parts per million",
     )
-    heartbeat_s: float = parameter(
-        default=0.1, scope="node", above=0, doc="interval between heartbeats"
-    )
-    election_timeout_s: tuple[float, float] = parameter(
-        default=(0.5, 1.0),
-        scope="node",
-        above=0,
-        ascending=True,
-        doc="silence after which a member is removed; a lease lasts the shorter time",
+    heartbeat_s: float = duration(0.1, "interval between heartbeats")
+    election_timeout_s: tuple[float, float] = duration(
+        (0.5, 1.0), "silence after which a member is removed; a lease lasts the shorter time"
     )
     resend_s: float = shared.RESEND_S
     lag_max: int = shared.LAG_MAX
 
     # CRAQ and the mutants replace these.
-    replica: ClassVar[type[Node["ChainReplication"]]] = Replica
-    client: ClassVar[type[Node["ChainReplication"]]] = ChainClient
+    replica = Replica
+    client = ChainClient
 
     def length(self, replicas: int) -> int:
         """Return the number of members of a complete chain, in a cluster of `replicas`."""
@@ -196,11 +186,8 @@ class ChainReplication(shared.BatchedProtocol):
         return ()
 
     def roles(self) -> tuple[Role, ...]:
-        return (
-            Role("replica", self.replica, "r"),
-            Role("master", Master, "m", beside="replica"),
-            Role("client", self.client, "c", "clients", place="client", cost="client"),
-        )
+        replica, client = super().roles()
+        return replica, Role("master", Master, "m", beside="replica"), client
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
         """An approximation if there are spares: it counts them as members."""

@@ -70,12 +70,14 @@ its disk rejoins once all others of its row and column have responded.
 """
 
 from collections.abc import Iterable
+from functools import partial
 from typing import ClassVar
 
-from concur.base import Role, Tags, parameter
+from concur.base import Role, Tags, client_role
 from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
 from concur.parts import parameters as shared
+from concur.parts.parameters import amount, choice
 from concur.parts.routing import RoutedProtocol
 from concur.protocols.compartmentalized_paxos.acceptor import Acceptor
 from concur.protocols.compartmentalized_paxos.audit import audit
@@ -90,6 +92,10 @@ __all__ = ["CompartmentalizedPaxos"]
 
 SERVERS_MAX = 100
 """The most servers in one role, and acceptors in one row or column."""
+
+
+_servers = partial(amount, scope="cluster", at_most=SERVERS_MAX)
+"""Declares a number of servers."""
 
 
 class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
@@ -120,57 +126,25 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
     audit = staticmethod(audit)
     later_parameters = (*shared.PreVoteProtocol.later_parameters, *RoutedProtocol.later_parameters)
 
-    leaders: int = parameter(
-        default=2,
-        scope="cluster",
-        at_least=1,
-        at_most=SERVERS_MAX,
-        test_values=(2, 2, 3),
-        doc="proposers; one leads, the others stand by",
+    leaders: int = _servers(2, "proposers; one leads, the others stand by", test_values=(2, 2, 3))
+    batchers: int = _servers(
+        0, "servers that batch commands for the leader; 0: clients send to the leader", at_least=0
     )
-    batchers: int = parameter(
-        default=0,
-        scope="cluster",
+    proxy_leaders: int = _servers(
+        2,
+        "servers that run phase 2 for the leader; 0: the leader runs it",
         at_least=0,
-        at_most=SERVERS_MAX,
-        doc="servers that batch commands for the leader; 0: clients send to the leader",
-    )
-    proxy_leaders: int = parameter(
-        default=2,
-        scope="cluster",
-        at_least=0,
-        at_most=SERVERS_MAX,
         test_values=(0, 1, 2, 2),
-        doc="servers that run phase 2 for the leader; 0: the leader runs it",
     )
-    grid_rows: int = parameter(
-        default=2,
-        scope="cluster",
-        at_least=1,
-        at_most=SERVERS_MAX,
-        test_values=(2, 2, 2, 3),
-        doc="rows of acceptors; a read asks one row",
+    grid_rows: int = _servers(2, "rows of acceptors; a read asks one row", test_values=(2, 2, 2, 3))
+    grid_columns: int = _servers(
+        2, "columns of acceptors; a write needs the votes of one column", test_values=(2, 2, 2, 3)
     )
-    grid_columns: int = parameter(
-        default=2,
-        scope="cluster",
-        at_least=1,
-        at_most=SERVERS_MAX,
-        test_values=(2, 2, 2, 3),
-        doc="columns of acceptors; a write needs the votes of one column",
+    unbatchers: int = _servers(
+        0, "servers that send the replies of a batch; 0: replicas send them", at_least=0
     )
-    unbatchers: int = parameter(
-        default=0,
-        scope="cluster",
-        at_least=0,
-        at_most=SERVERS_MAX,
-        doc="servers that send the replies of a batch; 0: replicas send them",
-    )
-    reads: str = parameter(
-        default="quorum",
-        scope="node",
-        one_of=("quorum", "log"),
-        doc="how reads are made linearizable: a row of acceptors, or a log slot",
+    reads: str = choice(
+        ("quorum", "log"), "how reads are made linearizable: a row of acceptors, or a log slot"
     )
     heartbeat_s: float = shared.HEARTBEAT_S
     election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S
@@ -180,9 +154,9 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
     log_entries_max: int = shared.cluster_wide("log_entries_max")
 
     # Mutants replace one of these and nothing else.
-    replica: ClassVar[type[Node["CompartmentalizedPaxos"]]] = Replica
+    replica = Replica
     leader: ClassVar[type[Node["CompartmentalizedPaxos"]]] = Leader
-    client: ClassVar[type[Node["CompartmentalizedPaxos"]]] = GridClient
+    client = GridClient
 
     def exercises(self) -> tuple[Exercise, ...]:
         return standard_exercises(
@@ -202,7 +176,7 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
             Role("proxy", ProxyLeader, "p", self.proxy_leaders),
             Role("batcher", Batcher, "b", self.batchers),
             Role("unbatcher", Unbatcher, "u", self.unbatchers),
-            Role("client", self.client, "c", "clients", place="client", cost="client"),
+            client_role(self.client),
         )
         return tuple(role for role in roles if role.count)
 

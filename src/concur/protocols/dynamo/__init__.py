@@ -71,9 +71,16 @@ other: recovery restores no hints, so the write lacks a copy until anti-entropy 
 from collections.abc import Iterable, Sequence
 from typing import Any, ClassVar
 
-from concur.base import Protocol, Role, Tags, parameter
+from concur.base import Protocol, Role, Tags, client_role
 from concur.node import Node
-from concur.parts.parameters import DEADLINE_RATIOS, LogProtocol, scaled_timeouts
+from concur.parts.parameters import (
+    DEADLINE_S,
+    LogProtocol,
+    amount,
+    duration,
+    scaled_timeouts,
+    setting,
+)
 from concur.parts.switching import SWITCHING_OPERATOR
 from concur.properties import Property
 from concur.protocols.dynamo.client import Client
@@ -151,65 +158,27 @@ class Dynamo(Protocol):
         "versioned": ("Get", "Put"),
     }
 
-    n: int = parameter(default=3, scope="cluster", at_least=1, doc="replicas that own each key")
-    r: int = parameter(default=2, scope="node", at_least=1, doc="replies that a read waits for")
-    w: int = parameter(
-        default=2, scope="node", at_least=1, doc="hosts that store a write before it returns"
-    )
-    sloppy: bool = parameter(
-        default=True, scope="node", doc="other replicas stand in for unreachable owners"
-    )
-    read_repair: bool = parameter(
-        default=True, scope="node", doc="a read updates the stale replicas it finds"
-    )
-    repair_s: float = parameter(
-        default=0.5,
-        scope="node",
-        above=0,
-        doc="interval between rounds of handoff and anti-entropy",
-    )
-    retry_s: float = parameter(
-        default=LogProtocol.retry_s,
-        scope="node",
-        above=0,
-        doc="a client suspects a silent replica after this",
-    )
-    deadline_s: float = parameter(
-        default=LogProtocol.deadline_s,
-        scope="node",
-        above=0,
-        test_ratios=DEADLINE_RATIOS,
-        doc="a client gives up after this long",
-    )
-    siblings_max: int = parameter(
-        default=16,
-        scope="node",
-        at_least=1,
-        doc="concurrent versions of a key that its coordinator keeps",
-    )
-    hints_max: int = parameter(
-        default=10_000,
-        scope="node",
-        at_least=1,
-        doc="objects that a replica keeps for unreachable owners",
-    )
-    chunk_bytes_max: int = parameter(
-        default=LogProtocol.chunk_bytes_max,
-        scope="node",
-        at_least=1,
+    n: int = amount(3, "replicas that own each key", scope="cluster")
+    r: int = amount(2, "replies that a read waits for")
+    w: int = amount(2, "hosts that store a write before it returns")
+    sloppy: bool = setting(True, "other replicas stand in for unreachable owners")
+    read_repair: bool = setting(True, "a read updates the stale replicas it finds")
+    repair_s: float = duration(0.5, "interval between rounds of handoff and anti-entropy")
+    retry_s: float = duration(LogProtocol.retry_s, "a client suspects a silent replica after this")
+    deadline_s: float = DEADLINE_S
+    siblings_max: int = amount(16, "concurrent versions of a key that its coordinator keeps")
+    hints_max: int = amount(10_000, "objects that a replica keeps for unreachable owners")
+    chunk_bytes_max: int = amount(
+        LogProtocol.chunk_bytes_max,
+        "bytes per message of a handoff or of anti-entropy",
         at_most=1 << 25,
-        doc="bytes per message of a handoff or of anti-entropy",
     )
-    elastic: bool = parameter(
-        default=False, scope="cluster", doc="nodes can join and leave the ring"
-    )
-    w_min: int = parameter(
-        default=2, scope="cluster", at_least=1, doc="the lowest w that an elastic ring allows"
-    )
+    elastic: bool = setting(False, "nodes can join and leave the ring", scope="cluster")
+    w_min: int = amount(2, "the lowest w that an elastic ring allows", scope="cluster")
 
     # Mutants replace one of these and nothing else.
-    replica: ClassVar[type[Node[Any]]] = Replica
-    client: ClassVar[type[Node[Any]]] = Client
+    replica = Replica
+    client = Client
     elastic_replica: ClassVar[type[Node[Any]]] = ElasticReplica
     elastic_client: ClassVar[type[Node[Any]]] = ElasticClient
 
@@ -226,7 +195,7 @@ class Dynamo(Protocol):
         client = self.elastic_client if self.elastic else self.client
         return (
             Role("replica", self.elastic_replica if self.elastic else self.replica, "r"),
-            Role("client", client, "c", "clients", place="client", cost="client"),
+            client_role(client),
             *((SWITCHING_OPERATOR,) if self.elastic else ()),
         )
 

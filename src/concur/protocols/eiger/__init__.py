@@ -87,8 +87,13 @@ its datacenter, and moving a client to another datacenter.
 `concur.parts.transactions` has the other limits.
 """
 
-from concur.base import Tags, parameter
-from concur.parts.transactions.protocol import SHARDS, VERSIONS_MAX, CommitProtocol
+from concur.parts.parameters import amount, choice, duration
+from concur.parts.transactions.protocol import (
+    SHARDS,
+    VERSIONS_MAX,
+    CommitProtocol,
+    single_copy_tags,
+)
 from concur.protocols.eiger.client import Client
 from concur.protocols.eiger.server import Server
 
@@ -131,39 +136,23 @@ class Eiger(CommitProtocol):
     paper = "Lloyd et al., NSDI 2013"
     write_cost = ("1", "3N-1")
     situations = ("transaction_recovery", "version_collected", "Server on CheckPending")
-    tags = Tags(
-        consistency="transactional-causal",
-        ordering="none",
-        crash_tolerant=False,
-        recovers_wiped=False,
-    )
+    tags = single_copy_tags("transactional-causal")
     serves = {"transactions": ("ReadOnly", "Write", "WriteOnly")}
     later_parameters = ("variant", "snapshot_age_s_max")
     server, client = Server, Client
 
     shards: int = SHARDS
     versions_max: int = VERSIONS_MAX
-    outbox_max: int = parameter(
-        default=10_000,
-        scope="node",
-        at_least=1,
-        doc="writes that a server keeps for other datacenters",
+    outbox_max: int = amount(10_000, "writes that a server keeps for other datacenters")
+    batch_max: int = amount(256, "writes in one message to another datacenter")
+    variant: str = choice(
+        ("original", "port"),
+        "read the latest values in up to three rounds, or a recent snapshot, usually in one",
     )
-    batch_max: int = parameter(
-        default=256, scope="node", at_least=1, doc="writes in one message to another datacenter"
-    )
-    variant: str = parameter(
-        default="original",
-        scope="node",
-        one_of=("original", "port"),
-        doc="read the latest values in up to three rounds, or a recent snapshot, usually in one",
-    )
-    snapshot_age_s_max: float = parameter(
-        default=0.5,
-        scope="node",
-        above=0,
+    snapshot_age_s_max: float = duration(
+        0.5,
+        "a read of the port variant misses no write that its server has had for this long",
         test_ratios=(0.01, 1, 4),
-        doc="a read of the port variant misses no write that its server has had for this long",
     )
 
     def replicated_shards(self) -> int:

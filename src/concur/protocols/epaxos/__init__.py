@@ -72,12 +72,11 @@ key. `snapshot_every` is therefore a minimum: with many commands in flight, snap
 """
 
 from collections.abc import Mapping
-from typing import ClassVar
 
-from concur.base import Role, Tags, parameter
+from concur.base import Tags
 from concur.exercises import CONFLICT, Exercise, standard_exercises
-from concur.node import Node
 from concur.parts import parameters as shared
+from concur.parts.parameters import amount, duration
 from concur.parts.routing import RoutedProtocol
 from concur.properties import Property
 from concur.protocols.epaxos.audit import audit
@@ -116,36 +115,21 @@ class EPaxos(RoutedProtocol, shared.HeartbeatProtocol):
     promises = staticmethod(promises)
     audit = staticmethod(audit)
 
-    heartbeat_s: float = parameter(
-        default=0.1,
-        scope="node",
-        above=0,
-        doc="interval at which replicas tell each other what is committed",
+    heartbeat_s: float = duration(
+        0.1, "interval at which replicas tell each other what is committed"
     )
-    election_timeout_s: tuple[float, float] = parameter(
-        default=(0.5, 1.0),
-        scope="node",
-        above=0,
-        ascending=True,
-        doc="stall after which another replica recovers a coordinator's instances",
+    election_timeout_s: tuple[float, float] = duration(
+        (0.5, 1.0), "stall after which another replica recovers a coordinator's instances"
     )
     resend_s: float = shared.RESEND_S
-    lag_max: int = parameter(
-        default=256,
-        scope="node",
-        at_least=0,
-        doc="committed instances per coordinator kept for slow replicas",
+    lag_max: int = amount(
+        256, "committed instances per coordinator kept for slow replicas", at_least=0
     )
-    log_entries_max: int = parameter(
-        default=100_000,
-        scope="node",
-        at_least=1,
-        doc="uncompacted instances at which a coordinator pauses",
-    )
+    log_entries_max: int = amount(100_000, "uncompacted instances at which a coordinator pauses")
 
     # Mutants replace one of these and nothing else.
-    replica: ClassVar[type[Node["EPaxos"]]] = RoutedReplica
-    client: ClassVar[type[Node["EPaxos"]]] = RoutedEPaxosClient
+    replica = RoutedReplica
+    client = RoutedEPaxosClient
 
     def fast_tolerance(self, replicas: int) -> int:
         """Return how many of `replicas` can be down while the fast path remains available."""
@@ -170,12 +154,6 @@ class EPaxos(RoutedProtocol, shared.HeartbeatProtocol):
         committed = {id for id, vote in node.votes.items() if vote.phase == COMMITTED}
         ids = sorted(node.proposals, key=lambda id: id[::-1])
         return [Cell(f"{id[0]}.{id[1]}", node.proposals[id], id in committed) for id in ids]
-
-    def roles(self) -> tuple[Role, ...]:
-        return (
-            Role("replica", self.replica, "r"),
-            Role("client", self.client, "c", "clients", place="client", cost="client"),
-        )
 
     def properties(self) -> tuple[Property, ...]:
         return (InstanceAgreement(), Visibility(), *super().properties())

@@ -64,11 +64,10 @@ are in flight, and only the coordinator queues commands. A single replica uses o
 """
 
 from collections.abc import Mapping
-from typing import ClassVar, Self
+from typing import Self
 
-from concur.base import Role, parameter
 from concur.exercises import CONFLICT, Exercise, standard_exercises
-from concur.node import Node
+from concur.parts.parameters import amount
 from concur.protocols.fast_paxos.client import FastClient
 from concur.protocols.fast_paxos.promises import promises
 from concur.protocols.fast_paxos.replica import FastReplica
@@ -109,14 +108,12 @@ class FastPaxos(MultiPaxos):
     write_cost = ("1.5", "N(N+1)")
     situations = ("collision", "collision_inherited", "fast_round_overdue", "proposed_again")
 
-    losses_max: int = parameter(
-        default=2,
-        scope="node",
-        at_least=0,
-        doc="collisions that a command may lose before rounds turn classic",
+    losses_max: int = amount(
+        2, "collisions that a command may lose before rounds turn classic", at_least=0
     )
 
-    replica: ClassVar[type[Node[MultiPaxos]]] = FastReplica
+    replica = FastReplica
+    client = FastClient
     promises = staticmethod(promises)
 
     def fast_quorum(self, replicas: int) -> int:
@@ -152,10 +149,4 @@ class FastPaxos(MultiPaxos):
     def exercises(self) -> tuple[Exercise, ...]:
         return standard_exercises(
             self.tags, Exercise("conflict", CONFLICT, "collision"), failover="election=1"
-        )
-
-    def roles(self) -> tuple[Role, ...]:
-        return (
-            Role("replica", self.replica, "r"),
-            Role("client", FastClient, "c", "clients", place="client", cost="client"),
         )

@@ -96,11 +96,11 @@ are those of Viewstamped Replication.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Any, ClassVar
+from typing import Any
 
-from concur.base import Circumstances, Role, Tags, parameter
+from concur.base import Circumstances, Protocol, Role, Tags
 from concur.exercises import CONFLICT, Exercise, standard_exercises
-from concur.node import Node
+from concur.parts.parameters import amount, duration
 from concur.protocols.jit_paxos.client import JITClient
 from concur.protocols.jit_paxos.replica import Replica
 from concur.protocols.jit_paxos.views import MEMBERS_MAX, quorum_of, quorum_size
@@ -137,36 +137,22 @@ class JITPaxos(ViewstampedReplication):
     write_cost = ("1", "N+1")
     situations = ("guessed_wrong", "guesses_kept", "agreed_after_repair", "came_late")
     tags = Tags(leader=True, needs=("synchronized_clock",))
-    cluster_defaults: ClassVar[Mapping[str, Any]] = {"patience_min_s": 0.02}
+    cluster_defaults = {"patience_min_s": 0.02}
 
-    sync_s: float = parameter(
-        default=0.001,
-        scope="node",
-        above=0,
-        test_values=(0.0002, 0.005),
-        doc="delay until the primary announces the end of its log",
+    sync_s: float = duration(
+        0.001, "delay until the primary announces the end of its log", test_values=(0.0002, 0.005)
     )
-    ahead_s: float = parameter(
-        default=0.05,
-        scope="node",
-        at_least=0,
-        doc="how far a timestamp may be ahead of a replica's clock",
+    ahead_s: float = duration(
+        0.05, "how far a timestamp may be ahead of a replica's clock", at_least=0
     )
-    patience_s: float = parameter(
-        default=0.05,
-        scope="node",
-        above=0,
-        doc="a client's initial fast-path timeout; later 4 times the average latency",
+    patience_s: float = duration(
+        0.05, "a client's initial fast-path timeout; later 4 times the average latency"
     )
-    patience_min_s: float = parameter(
-        default=0.0, scope="node", at_least=0, doc="a client's shortest fast-path timeout"
-    )
-    guesses_max: int = parameter(
-        default=4096, scope="node", at_least=1, doc="maximum unconfirmed commands at a replica"
-    )
+    patience_min_s: float = duration(0.0, "a client's shortest fast-path timeout", at_least=0)
+    guesses_max: int = amount(4096, "maximum unconfirmed commands at a replica")
     # Mutants replace only these two classes.
-    replica: ClassVar[type[Node[ViewstampedReplication]]] = Replica
-    client: ClassVar[type[JITClient]] = JITClient
+    replica = Replica
+    client = JITClient
 
     def problems(self, replicas: int) -> Iterable[str]:
         if replicas > MEMBERS_MAX:
@@ -209,7 +195,4 @@ class JITPaxos(ViewstampedReplication):
         return log + [Cell("guess", each, False) for each in node.guesses]
 
     def roles(self) -> tuple[Role, ...]:
-        return (
-            Role("replica", self.replica, "r"),
-            Role("client", self.client, "c", "clients", place="client", cost="client"),
-        )
+        return Protocol.roles(self)  # there is no operator

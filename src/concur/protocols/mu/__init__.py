@@ -85,12 +85,12 @@ remains without it. Clients report an indefinite outcome at their deadline.
 from collections.abc import Iterable
 from typing import ClassVar
 
-from concur.base import Role, Tags, parameter
+from concur.base import Role, Tags, client_role
 from concur.exercises import Exercise, standard_exercises
-from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client
 from concur.parts.memory import Memory
+from concur.parts.parameters import amount, choice, duration
 from concur.protocols.mu.cells import LogMemory
 from concur.protocols.mu.replica import Replica
 
@@ -125,51 +125,39 @@ class Mu(shared.BatchedProtocol):
     # A new leader stops reading the log after this many empty slots, so none may write further.
     pipeline_max: int = shared.cluster_wide("pipeline_max", default=32)
 
-    reads: str = parameter(
-        default="quorum",
-        scope="node",
-        one_of=("quorum", "log"),
-        doc="linearizable reads: confirm the permission of a majority, or use a log slot",
+    reads: str = choice(
+        ("quorum", "log"),
+        "linearizable reads: confirm the permission of a majority, or use a log slot",
     )
-    heartbeats: str = parameter(
-        default="pull",
+    heartbeats: str = choice(
+        ("pull", "push"),
+        "replicas read the leader's counter, or the leader writes it into their memories",
         scope="cluster",
-        one_of=("pull", "push"),
-        doc="replicas read the leader's counter, or the leader writes it into their memories",
     )
-    look_s: tuple[float, float, float] = parameter(
-        default=(0.00004, 0.002, 0.02),
-        scope="node",
-        above=0,
-        ascending=True,
+    look_s: tuple[float, float, float] = duration(
+        (0.00004, 0.002, 0.02),
+        "polling interval for heartbeats and the log: leader suspected, busy, idle",
         test_values=[(1e-4, 0.005, 0.02)],
-        doc="polling interval for heartbeats and the log: leader suspected, busy, idle",
     )
-    permission_s: float = parameter(
-        default=0.00012,
-        scope="node",
+    permission_s: float = duration(
+        0.00012,
+        "how long a network card takes to revoke a permission, or to grant one",
         at_least=0,
         test_values=(0.0, 0.001),
-        doc="how long a network card takes to revoke a permission, or to grant one",
     )
-    silence_s: float = parameter(
-        default=0.5,
-        scope="node",
-        above=0,
-        test_values=(0.1,),
-        doc="time after which an unanswered request to a memory fails",
+    silence_s: float = duration(
+        0.5, "time after which an unanswered request to a memory fails", test_values=(0.1,)
     )
     lag_max: int = shared.LAG_MAX
-    log_slots: int = parameter(
-        default=2048,
+    log_slots: int = amount(
+        2048,
+        "number of cells in the circular log of each memory",
         scope="cluster",
-        at_least=1,
         test_values=(64, 2048, 2048),
-        doc="number of cells in the circular log of each memory",
     )
 
     # Mutants replace these node classes.
-    replica: ClassVar[type[Node["Mu"]]] = Replica
+    replica = Replica
     memory: ClassVar[type[Memory]] = LogMemory
 
     def problems(self, replicas: int) -> Iterable[str]:
@@ -193,5 +181,5 @@ class Mu(shared.BatchedProtocol):
         return (
             Role("replica", self.replica, "r", links="stream"),
             Role("memory", self.memory, "m", beside="replica", cost="memory", links="stream"),
-            Role("client", MuClient, "c", "clients", place="client", cost="client"),
+            client_role(MuClient),
         )

@@ -66,13 +66,13 @@ deadline reports an indefinite outcome.
 from collections.abc import Collection, Iterable
 from typing import ClassVar, Self
 
-from concur.base import Circumstances, Role, Tags, parameter
+from concur.base import Circumstances, Role, Tags
 from concur.effects import PeerDown, Synced
 from concur.errors import BadInput
 from concur.exercises import UNSYNCED_WRITE, Exercise, standard_exercises
-from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
+from concur.parts.parameters import amount, choice
 from concur.parts.roles import ROLE_PARAMETERS, RoleProtocol
 from concur.protocols.multi_paxos.audit import audit
 from concur.protocols.multi_paxos.promises import promises
@@ -124,23 +124,18 @@ class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
     promises = staticmethod(promises)
     audit = staticmethod(audit)
 
-    phase1_quorum: int | None = parameter(
-        default=None,
+    phase1_quorum: int | None = amount(
+        None,
+        "promises that elect a leader; None: derived from phase2_quorum, or a majority",
         scope="cluster",
-        at_least=1,
-        doc="promises that elect a leader; None: derived from phase2_quorum, or a majority",
     )
-    phase2_quorum: int | None = parameter(
-        default=None,
+    phase2_quorum: int | None = amount(
+        None,
+        "votes that choose a command; None: derived from phase1_quorum, or a majority",
         scope="cluster",
-        at_least=1,
-        doc="votes that choose a command; None: derived from phase1_quorum, or a majority",
     )
-    reads: str = parameter(
-        default="quorum",
-        scope="node",
-        one_of=("quorum", "log"),
-        doc="how reads are made linearizable: a heartbeat round, or a log slot",
+    reads: str = choice(
+        ("quorum", "log"), "how reads are made linearizable: a heartbeat round, or a log slot"
     )
     heartbeat_s: float = shared.HEARTBEAT_S
     election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S
@@ -149,8 +144,9 @@ class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
     log_entries_max: int = shared.LOG_ENTRIES_MAX
 
     # Mutants replace the replica and nothing else.
-    replica: ClassVar[type[Node["MultiPaxos"]]] = Replica
-    role_replica: ClassVar[type[Node["MultiPaxos"]]] = PaxosRoleReplica
+    replica = Replica
+    client = MultiPaxosClient
+    role_replica = PaxosRoleReplica
 
     def quorums(self, members: Collection[str]) -> QuorumSystem:
         """Return the quorum system over `members`, the ids of the replicas.
@@ -224,10 +220,7 @@ class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
         ]
 
     def roles(self) -> tuple[Role, ...]:
-        return self.with_roles(
-            Role("replica", self.replica, "r"),
-            Role("client", MultiPaxosClient, "c", "clients", place="client", cost="client"),
-        )
+        return self.with_roles(*super().roles())
 
     def crash_tolerance(self, replicas: int) -> int:
         sizes = self.quorums([f"r{i + 1}" for i in range(replicas)])

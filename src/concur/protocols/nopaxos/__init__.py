@@ -74,15 +74,22 @@ to the rest. Membership is fixed. Nothing is stored on disk: if more replicas lo
 once than a quorum can spare, committed commands are lost and the group stops responding.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Any, ClassVar
 
-from concur.base import Circumstances, Role, Tags, parameter
+from concur.base import Circumstances, Role, Tags
 from concur.effects import Snapshot
 from concur.exercises import CONFLICT, Exercise, standard_exercises
 from concur.node import Node
 from concur.parts.ordered import EndHost, Sequencer
-from concur.parts.parameters import LogProtocol, log_size_problems, timeout_problems
+from concur.parts.parameters import (
+    LogProtocol,
+    amount,
+    choice,
+    duration,
+    log_size_problems,
+    timeout_problems,
+)
 from concur.protocols.nopaxos.client import NOPaxosClient
 from concur.protocols.nopaxos.replica import Replica
 
@@ -110,60 +117,32 @@ class NOPaxos(LogProtocol):
     )
     tags = Tags(leader=True, durable=False, recovers_wiped=True, needs=("sequencer",))
 
-    cluster_defaults: ClassVar[Mapping[str, Any]] = {"sequencer": "process", "drop_after_s": 0.01}
+    cluster_defaults = {"sequencer": "process", "drop_after_s": 0.01}
 
     retry_s = 0.1
-    sequencer: str = parameter(
-        default="switch",
+    sequencer: str = choice(
+        ("switch", "process"),
+        "what orders commands: a switch, or an ordinary server that sends unicast copies",
         scope="cluster",
-        one_of=("switch", "process"),
-        doc="what orders commands: a switch, or an ordinary server that sends unicast copies",
     )
-    drop_after_s: float = parameter(
-        default=0.001,
-        scope="node",
-        above=0,
+    drop_after_s: float = duration(
+        0.001,
+        "time after a later message arrives until a missing one counts as dropped",
         test_values=(0.0001, 0.005),
-        doc="time after a later message arrives until a missing one counts as dropped",
     )
-    sync_every: int = parameter(
-        default=1000,
-        scope="node",
-        at_least=1,
-        test_values=(1, 10),
-        doc="commands after which a leader synchronizes the logs",
+    sync_every: int = amount(
+        1000, "commands after which a leader synchronizes the logs", test_values=(1, 10)
     )
-    heartbeat_s: float = parameter(
-        default=0.05, scope="node", above=0, doc="longest interval between synchronizations"
+    heartbeat_s: float = duration(0.05, "longest interval between synchronizations")
+    election_timeout_s: tuple[float, float] = duration(
+        (0.25, 0.5), "silence after which a leader is replaced"
     )
-    election_timeout_s: tuple[float, float] = parameter(
-        default=(0.25, 0.5),
-        scope="node",
-        above=0,
-        ascending=True,
-        doc="silence after which a leader is replaced",
-    )
-    resend_s: float = parameter(
-        default=0.1,
-        scope="node",
-        above=0,
-        doc="longest wait before an unanswered message is resent",
-    )
-    lag_max: int = parameter(
-        default=1000,
-        scope="node",
-        at_least=0,
-        doc="slots kept below a snapshot for lagging replicas",
-    )
-    log_entries_max: int = parameter(
-        default=100_000,
-        scope="node",
-        at_least=1,
-        doc="most slots in a log; a full log accepts no commands",
-    )
+    resend_s: float = duration(0.1, "longest wait before an unanswered message is resent")
+    lag_max: int = amount(1000, "slots kept below a snapshot for lagging replicas", at_least=0)
+    log_entries_max: int = amount(100_000, "most slots in a log; a full log accepts no commands")
 
     # Variants and mutants replace these node classes.
-    replica: ClassVar[type[Node["NOPaxos"]]] = Replica
+    replica = Replica
     client: ClassVar[type[NOPaxosClient]] = NOPaxosClient
     end_host: ClassVar[type[EndHost[Any]]] = EndHost
 
@@ -198,8 +177,5 @@ class NOPaxos(LogProtocol):
         return Role("sequencer", switch, "s", count, place="network", cost="switch")
 
     def roles(self) -> tuple[Role, ...]:
-        return (
-            Role("replica", self.replica, "r"),
-            self.sequencer_role(Sequencer),
-            Role("client", self.client, "c", "clients", place="client", cost="client"),
-        )
+        replica, client = super().roles()
+        return replica, self.sequencer_role(Sequencer), client

@@ -64,13 +64,13 @@ github.com/NUS-Systems-Lab/pegasus at 3caafed. The paper's text was not availabl
 | `deadline_s` | one operation | a numbered write is indefinite; anything else fails definitely |
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Any, ClassVar, Self
 
-from concur.base import Protocol, Role, Tags, parameter
+from concur.base import Protocol, Role, Tags
 from concur.exercises import Exercise, standard_exercises
 from concur.node import Node
-from concur.parts.parameters import DEADLINE_RATIOS, LogProtocol
+from concur.parts.parameters import DEADLINE_S, amount, choice, duration
 from concur.properties import Property
 from concur.protocols.abd import ABD
 from concur.protocols.pegasus.audit import audit
@@ -127,74 +127,49 @@ class Pegasus(Protocol):
     )
     audit = staticmethod(audit)
     serves = ABD.serves
-    cluster_defaults: ClassVar[Mapping[str, Any]] = {"directory": "process"}
+    cluster_defaults = {"directory": "process"}
 
-    hot_keys_max: int = parameter(
-        default=64,
-        scope="node",
+    hot_keys_max: int = amount(
+        64,
+        "keys in the directory; 0 is plain hashing",
         at_least=0,
         at_most=4096,
         test_values=(0, *[1, 1, 1, 2] * 3),
-        doc="keys in the directory; 0 is plain hashing",
     )
-    promote_after: int = parameter(
-        default=8,
-        scope="node",
-        at_least=1,
-        test_values=(1, 1, 1, 2, 2, 3),
-        doc="count of requests at which a key enters the directory",
+    promote_after: int = amount(
+        8, "count of requests at which a key enters the directory", test_values=(1, 1, 1, 2, 2, 3)
     )
-    window: int = parameter(
-        default=2000,
-        scope="node",
-        at_least=1,
+    window: int = amount(
+        2000,
+        "requests after which cooled keys leave, and all counts are halved",
         at_most=1 << 20,
         test_values=(40, *[2, 3, 4, 8] * 3),
-        doc="requests after which cooled keys leave, and all counts are halved",
     )
-    reads_per_copy: int = parameter(
-        default=8,
-        scope="node",
-        at_least=1,
-        test_values=(1, 1, 1, 2),
-        doc="reads of a hot key that pay for one more copy",
+    reads_per_copy: int = amount(
+        8, "reads of a hot key that pay for one more copy", test_values=(1, 1, 1, 2)
     )
-    directory: str = parameter(
-        default="switch",
+    directory: str = choice(
+        ("switch", "process"),
+        "where the directory runs: in a switch, or on an ordinary server",
         scope="cluster",
-        one_of=("switch", "process"),
-        doc="where the directory runs: in a switch, or on an ordinary server",
     )
-    retry_s: float = parameter(
-        default=0.1, scope="node", above=0, doc="a client repeats a request after this long"
-    )
-    deadline_s: float = parameter(
-        default=LogProtocol.deadline_s,
-        scope="node",
-        above=0,
-        test_ratios=DEADLINE_RATIOS,
-        doc="a client gives up after this long",
-    )
-    resend_s: float = parameter(
-        default=0.1, scope="node", above=0, doc="a recovering directory asks again after this long"
-    )
+    retry_s: float = duration(0.1, "a client repeats a request after this long")
+    deadline_s: float = DEADLINE_S
+    resend_s: float = duration(0.1, "a recovering directory asks again after this long")
 
     # Mutants replace one of these and nothing else.
-    replica: ClassVar[type[Node[Any]]] = Server
+    replica = Server
     switch: ClassVar[type[Node[Any]]] = Directory
-    client: ClassVar[type[Node[Any]]] = Client
+    client = Client
 
     def problems(self, replicas: int) -> Iterable[str]:
         if self.hot_keys_max and self.promote_after >= 2 * self.window:
             yield "promote_after is at least twice window, so no count ever reaches it"
 
     def roles(self) -> tuple[Role, ...]:
+        replica, client = super().roles()
         cost = "server" if self.directory == "process" else "switch"
-        return (
-            Role("replica", self.replica, "r"),
-            Role("directory", self.switch, "s", 1, place="network", cost=cost),
-            Role("client", self.client, "c", "clients", place="client", cost="client"),
-        )
+        return replica, Role("directory", self.switch, "s", 1, place="network", cost=cost), client
 
     def properties(self) -> tuple[Property, ...]:
         """Return none: there are no slots and no leaders, and drivers check the history."""

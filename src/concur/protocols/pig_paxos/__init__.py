@@ -57,11 +57,10 @@ relays, and groups follow the order of the replicas' ids, not their regions.
 """
 
 from collections.abc import Iterable
-from typing import ClassVar
 
-from concur.base import Circumstances, parameter
+from concur.base import Circumstances
 from concur.exercises import Exercise, standard_exercises
-from concur.node import Node
+from concur.parts.parameters import amount, duration
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.pig_paxos.replica import PigReplica
 
@@ -89,21 +88,16 @@ class PigPaxos(MultiPaxos):
     write_cost = ("3", "2N")
     situations = (*MultiPaxos.situations, "bypassed", "relay_timeout")
 
-    relay_groups: int | None = parameter(
-        default=None,
-        scope="node",
-        at_least=1,
-        doc="groups of followers, each with one relay; None: 2, or 1 with up to three replicas",
+    relay_groups: int | None = amount(
+        None, "groups of followers, each with one relay; None: 2, or 1 with up to three replicas"
     )
-    relay_timeout_s: float | None = parameter(
-        default=None,
-        scope="node",
-        above=0,
+    relay_timeout_s: float | None = duration(
+        None,
+        "a relay gives up on slow members after this long; None: half of heartbeat_s",
         test_ratios=(None, None, 0.05),
-        doc="a relay gives up on slow members after this long; None: half of heartbeat_s",
     )
 
-    replica: ClassVar[type[Node[MultiPaxos]]] = PigReplica
+    replica = PigReplica
 
     def group_count(self, replicas: int) -> int:
         """Return the number of relay groups in a cluster of `replicas`."""

@@ -111,15 +111,14 @@ A client that reaches its deadline reports an indefinite outcome.
 """
 
 from collections.abc import Iterable
-from typing import ClassVar
 
-from concur.base import Circumstances, Role, Tags, parameter
+from concur.base import Circumstances, Role, Tags
 from concur.effects import PeerDown, Synced
 from concur.exercises import UNSYNCED_WRITE, Exercise, standard_exercises
-from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client, asymmetric_replicas
 from concur.parts.membership import OPERATOR
+from concur.parts.parameters import amount, choice, setting
 from concur.parts.roles import RoleProtocol
 from concur.protocols.raft.audit import audit
 from concur.protocols.raft.promises import promises
@@ -164,52 +163,41 @@ class Raft(RoleProtocol):
     promises = staticmethod(promises)
     audit = staticmethod(audit)
 
-    reads: str = parameter(
-        default="quorum",
-        scope="node",
-        one_of=("quorum", "lease", "log"),
+    reads: str = choice(
+        ("quorum", "lease", "log"),
+        "how reads are made linearizable: a heartbeat round, a lease, or a log entry",
         test_values=("quorum", "quorum", "lease", "lease", "log"),
-        doc="how reads are made linearizable: a heartbeat round, a lease, or a log entry",
     )
-    clock_drift_ppm_max: int = parameter(
-        default=200,
-        scope="node",
+    clock_drift_ppm_max: int = amount(
+        200,
+        "bound on this node's clock drift that leases assume, in parts per million",
         at_least=0,
         at_most=500_000,
         test_values=(200, 200, 50_000),
-        doc="bound on this node's clock drift that leases assume, in parts per million",
     )
-    pre_vote: bool = parameter(
-        default=True,
-        scope="node",
+    pre_vote: bool = setting(
+        True,
+        "check that an election can be won before raising the term",
         test_values=(True, True, True, False),
-        doc="check that an election can be won before raising the term",
     )
-    check_quorum: bool = parameter(
-        default=True,
-        scope="node",
-        doc="a leader without a majority steps down; its followers ignore candidates",
+    check_quorum: bool = setting(
+        True, "a leader without a majority steps down; its followers ignore candidates"
     )
     heartbeat_s: float = shared.HEARTBEAT_S
     election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S
-    window_max: int = parameter(
-        default=256,
-        scope="node",
-        at_least=1,
-        test_values=(1, 4, 256, 256),
-        doc="maximum unacknowledged entries per follower",
+    window_max: int = amount(
+        256, "maximum unacknowledged entries per follower", test_values=(1, 4, 256, 256)
     )
-    acknowledge_first: bool = parameter(
-        default=False,
-        scope="node",
-        doc="followers execute in a separate step, so acknowledgements do not wait for it",
+    acknowledge_first: bool = setting(
+        False, "followers execute in a separate step, so acknowledgements do not wait for it"
     )
     lag_max: int = shared.LAG_MAX
     log_entries_max: int = shared.LOG_ENTRIES_MAX
 
     # Mutants replace the replica and nothing else.
-    replica: ClassVar[type[Node["Raft"]]] = Replica
-    role_replica: ClassVar[type[Node["Raft"]]] = RaftRoleReplica
+    replica = Replica
+    client = RaftClient
+    role_replica = RaftRoleReplica
 
     def lease_params(self) -> tuple[str, ...]:
         return shared.LEASE_PARAMS if self.reads == "lease" else ()
@@ -273,8 +261,4 @@ class Raft(RoleProtocol):
         return [Cell(f"{at} term {each.term}", each, at <= node.committed) for at, each in entries]
 
     def roles(self) -> tuple[Role, ...]:
-        return self.with_roles(
-            Role("replica", self.replica, "r"),
-            Role("client", RaftClient, "c", "clients", place="client", cost="client"),
-            OPERATOR,
-        )
+        return *self.with_roles(*super().roles()), OPERATOR

@@ -52,9 +52,10 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Self
 
 from concur.audits import Memory, of_class
-from concur.base import Tags, parameter
+from concur.base import Tags
 from concur.exercises import Exercise, standard_exercises
 from concur.messages import Message
+from concur.parts.parameters import amount, duration, setting
 from concur.parts.transactions.messages import COMMITTED
 from concur.parts.transactions.protocol import SHARDS, CommitProtocol
 from concur.properties import LeaderUniqueness, Property
@@ -109,26 +110,19 @@ class TwoPhaseCommit(CommitProtocol):
     server, client = Server, Client
 
     shards: int = SHARDS
-    versions_max: int = parameter(
-        default=4096, scope="cluster", at_least=1, doc="most versions of a key that a group keeps"
-    )
-    history_s: float = parameter(
-        default=10.0,
-        scope="node",
-        above=0,
+    versions_max: int = amount(4096, "most versions of a key that a group keeps", scope="cluster")
+    history_s: float = duration(
+        10.0,
+        "old versions and records are collected after this long",
         test_ratios=(None, 1, 1, 2, 4),
-        doc="old versions and records are collected after this long",
     )
-    clock_error_s_max: float = parameter(
-        default=0.5,
-        scope="node",
+    clock_error_s_max: float = duration(
+        0.5,
+        "a server whose clock may err by more refuses transactions",
         at_least=0,
         test_values=(2.0,),
-        doc="a server whose clock may err by more refuses transactions",
     )
-    raft: Raft = parameter(
-        default=Raft(), scope="cluster", doc="the consensus protocol of each shard"
-    )
+    raft: Raft = setting(Raft(), "the consensus protocol of each shard", scope="cluster")
 
     def replicated_shards(self) -> int:
         return self.shards

@@ -73,10 +73,10 @@ other limits.
 from collections.abc import Iterable
 from typing import ClassVar
 
-from concur.base import Role, Tags, parameter
+from concur.base import Role, Tags
 from concur.exercises import Exercise, standard_exercises
 from concur.node import Config, Node
-from concur.parts.parameters import timeout_problems
+from concur.parts.parameters import amount, duration, setting, timeout_problems
 from concur.parts.transactions.protocol import SHARDS, CommitProtocol
 from concur.protocols.u2pc.coordinator import Client as Client
 from concur.protocols.u2pc.coordinator import Unanimity as Unanimity
@@ -131,37 +131,22 @@ class U2PC(CommitProtocol):
     master: ClassVar[type[Node["U2PC"]]] = Master
 
     shards: int = SHARDS
-    members_min: int | None = parameter(
-        default=None,
+    members_min: int | None = amount(
+        None,
+        "fewest members of a shard, and so copies of a commit; None: half, rounded up",
         scope="cluster",
-        at_least=1,
-        doc="fewest members of a shard, and so copies of a commit; None: half, rounded up",
     )
-    masters: int = parameter(
-        default=3,
-        scope="cluster",
-        one_of=(1, 3, 5),
-        doc="servers that agree on the members of the shards",
+    masters: int = setting(
+        3, "servers that agree on the members of the shards", scope="cluster", one_of=(1, 3, 5)
     )
-    heartbeat_s: float = parameter(
-        default=0.1,
-        scope="node",
-        above=0,
-        doc="unanswered pings and proposals are repeated after this long",
+    heartbeat_s: float = duration(
+        0.1, "unanswered pings and proposals are repeated after this long"
     )
-    election_timeout_s: tuple[float, float] = parameter(
-        default=(0.5, 1.0),
-        scope="node",
-        above=0,
-        ascending=True,
-        doc="silence after which a member is removed",
+    election_timeout_s: tuple[float, float] = duration(
+        (0.5, 1.0), "silence after which a member is removed"
     )
-    chunk_bytes_max: int = parameter(
-        default=1 << 18,
-        scope="node",
-        at_least=1,
-        at_most=1 << 22,
-        doc="data in one message to a joining replica",
+    chunk_bytes_max: int = amount(
+        1 << 18, "data in one message to a joining replica", at_most=1 << 22
     )
 
     def members_needed(self, replicas: int) -> int:

@@ -123,14 +123,12 @@ operations, of `REORDER_BYTES_MAX` in total. Learners are not supported, and adm
 name any are rejected.
 """
 
-from typing import ClassVar
-
-from concur.base import Circumstances, Role, Tags, parameter
+from concur.base import Circumstances, Role, Tags
 from concur.exercises import Exercise, standard_exercises
-from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import Client
 from concur.parts.membership import OPERATOR
+from concur.parts.parameters import choice
 from concur.protocols.viewstamped_replication.audit import audit
 from concur.protocols.viewstamped_replication.promises import promises
 from concur.protocols.viewstamped_replication.replica import Replica, ReplicaOnDisk
@@ -175,12 +173,7 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
     promises = staticmethod(promises)
     audit = staticmethod(audit)
 
-    reads: str = parameter(
-        default="quorum",
-        scope="node",
-        one_of=("quorum", "log"),
-        doc="linearizable reads: a round of Commit, or the log",
-    )
+    reads: str = choice(("quorum", "log"), "linearizable reads: a round of Commit, or the log")
     heartbeat_s: float = shared.HEARTBEAT_S
     election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S
     resend_s: float = shared.RESEND_S
@@ -188,7 +181,8 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
     log_entries_max: int = shared.LOG_ENTRIES_MAX
 
     # Mutants replace only this class.
-    replica: ClassVar[type[Node["ViewstampedReplication"]]] = Replica
+    replica = Replica
+    client = ViewstampedClient
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Return only the clients. Replicas are not symmetric, because the order of their ids
@@ -203,11 +197,7 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
         return ()
 
     def roles(self) -> tuple[Role, ...]:
-        return (
-            Role("replica", self.replica, "r"),
-            Role("client", ViewstampedClient, "c", "clients", place="client", cost="client"),
-            OPERATOR,
-        )
+        return *super().roles(), OPERATOR
 
 
 class ViewstampedReplicationOnDisk(ViewstampedReplication):

@@ -64,13 +64,12 @@ that. Zab's FIFO client order does not hold in a virtual log.
 """
 
 from collections.abc import Iterable
-from typing import ClassVar
 
-from concur.base import NO_INNER_ROLES, Role, Tags, parameter, parse_parameter
+from concur.base import NO_INNER_ROLES, Role, Tags, parse_parameter
 from concur.errors import BadInput
 from concur.exercises import Exercise, standard_exercises
-from concur.node import Node
 from concur.parts import parameters as shared
+from concur.parts.parameters import setting
 from concur.parts.switching import SPECIFICATION_CHARS_MAX, SWITCHING_OPERATOR
 from concur.properties import Property
 from concur.protocols import split_settings
@@ -133,8 +132,9 @@ class VirtualLog(shared.HeartbeatProtocol):
     promises = staticmethod(promises)
     audit = staticmethod(audit)
 
-    loglet: str = parameter(
-        default="raft",
+    loglet: str = setting(
+        "raft",
+        "the protocol of the first segment, such as zab or raft:reads=lease",
         scope="cluster",
         test_values=(
             *LOGLETS,
@@ -143,7 +143,6 @@ class VirtualLog(shared.HeartbeatProtocol):
             "craq:reads=lease",
             "multi-paxos:reads=log",
         ),
-        doc="the protocol of the first segment, such as zab or raft:reads=lease",
     )
     heartbeat_s: float = shared.HEARTBEAT_S
     election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S
@@ -152,7 +151,8 @@ class VirtualLog(shared.HeartbeatProtocol):
     log_entries_max: int = shared.LOG_ENTRIES_MAX
 
     # Mutants and subclasses replace the replica and nothing else.
-    replica: ClassVar[type[Node["VirtualLog"]]] = Replica
+    replica = Replica
+    client = VirtualLogClient
 
     def make_loglet(self, specification: str, members: int) -> shared.HeartbeatProtocol:
         """Return the protocol of a segment, with the parameters of this one as its defaults.
@@ -283,8 +283,4 @@ class VirtualLog(shared.HeartbeatProtocol):
         return self.make_loglet(self.loglet, replicas).stalled_by(replicas)
 
     def roles(self) -> tuple[Role, ...]:
-        return (
-            Role("replica", self.replica, "r"),
-            Role("client", VirtualLogClient, "c", "clients", place="client", cost="client"),
-            SWITCHING_OPERATOR,
-        )
+        return *super().roles(), SWITCHING_OPERATOR

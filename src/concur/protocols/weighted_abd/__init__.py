@@ -51,7 +51,8 @@ a time.
 
 from collections.abc import Iterable
 
-from concur.base import Circumstances, parameter
+from concur.base import Circumstances
+from concur.parts.parameters import amount, duration, setting
 from concur.protocols.abd import ABD
 from concur.protocols.weighted_abd import weights
 from concur.protocols.weighted_abd.client import WeightedClient
@@ -92,24 +93,18 @@ class WeightedABD(ABD):
     situations = (*ABD.situations, "weight_given", "weight_gained")
     paper = "Heydari, Silvestre and Bessani, How Hard is Asynchronous Weight Reassignment?, 2023"
 
-    failures: int | None = parameter(
-        default=None,
+    failures: int | None = amount(
+        None,
+        "replicas that may be down; None: one fewer than majorities tolerate, but not 0",
         scope="cluster",
         at_least=0,
-        doc="replicas that may be down; None: one fewer than majorities tolerate, but not 0",
     )
-    monitor_s: float = parameter(
-        default=1.0,
-        scope="node",
-        above=0,
-        doc="interval between measurements, and between transfers",
-    )
-    margin: float = parameter(
-        default=0.2,
-        scope="node",
+    monitor_s: float = duration(1.0, "interval between measurements, and between transfers")
+    margin: float = setting(
+        0.2,
+        "share of its round trip by which a replica must be slower to give weight away",
         at_least=0,
         at_most=1,
-        doc="share of its round trip by which a replica must be slower to give weight away",
     )
 
     replica = WeightedReplica

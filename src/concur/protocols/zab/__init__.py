@@ -76,12 +76,10 @@ on.
 | `log_entries_max` | transactions in a log | no new ones until compaction |
 """
 
-from typing import ClassVar
-
-from concur.base import Circumstances, Role, Tags, parameter
+from concur.base import Circumstances, Tags
 from concur.exercises import Exercise, standard_exercises
-from concur.node import Node
 from concur.parts import parameters as shared
+from concur.parts.parameters import choice
 from concur.properties import Property
 from concur.protocols.zab.audit import audit
 from concur.protocols.zab.client import ZabClient
@@ -117,11 +115,8 @@ class Zab(shared.HeartbeatProtocol):
     promises = staticmethod(promises)
     audit = staticmethod(audit)
 
-    reads: str = parameter(
-        default="quorum",
-        scope="node",
-        one_of=("quorum", "log"),
-        doc="how reads are made linearizable: a heartbeat round, or a transaction",
+    reads: str = choice(
+        ("quorum", "log"), "how reads are made linearizable: a heartbeat round, or a transaction"
     )
     heartbeat_s: float = shared.HEARTBEAT_S
     election_timeout_s: tuple[float, float] = shared.ELECTION_TIMEOUT_S
@@ -130,19 +125,14 @@ class Zab(shared.HeartbeatProtocol):
     log_entries_max: int = shared.LOG_ENTRIES_MAX
 
     # Mutants replace the replica and nothing else.
-    replica: ClassVar[type[Node["Zab"]]] = Replica
+    replica = Replica
+    client = ZabClient
 
     def exercises(self) -> tuple[Exercise, ...]:
         return standard_exercises(self.tags, failover="election=2")
 
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
         return ()
-
-    def roles(self) -> tuple[Role, ...]:
-        return (
-            Role("replica", self.replica, "r"),
-            Role("client", ZabClient, "c", "clients", place="client", cost="client"),
-        )
 
     def properties(self) -> tuple[Property, ...]:
         return (*super().properties(), FifoClientOrder())
