@@ -108,6 +108,11 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False, order=True
         return 32 + len(self.session) + len(self.body)
 
 
+def weight_of(commands: Iterable[Command]) -> int:
+    """Return the total `Command.weight`."""
+    return sum([command.weight for command in commands])
+
+
 NOOP = Command("", 0, b"")
 """A command that fills a log slot without running anything on the state machine."""
 

@@ -8,6 +8,7 @@ Each variate takes exactly one draw from the node's driver. There is no rejectio
 would never end under the model checker, where every draw is the lowest possible.
 """
 
+from math import comb as comb
 from math import frexp, inf, sqrt
 from typing import Protocol, TypeVar
 
@@ -93,3 +94,17 @@ def normal(chance: Chance) -> float:
     above = 2.515517 + t * (0.802853 + t * 0.010328)
     below = 1 + t * (1.432788 + t * (0.189269 + t * 0.001308))
     return t - above / below if p > 0.5 else above / below - t
+
+
+def nth_combination(items: tuple[T, ...], size: int, number: int) -> tuple[T, ...]:
+    """Return entry `number` of `itertools.combinations(items, size)`, repeated without end."""
+    number %= comb(len(items), size)
+    chosen: list[T] = []
+    for at, item in enumerate(items):
+        if len(chosen) < size:
+            with_item = comb(len(items) - at - 1, size - len(chosen) - 1)
+            if number < with_item:
+                chosen.append(item)
+            else:
+                number -= with_item
+    return tuple(chosen)

@@ -121,18 +121,10 @@ class QuorumSystem(Quorums, frozen=True):
         n = len(self.members)
         if n == 1:
             return _alone(self.members)
-        if self.phase1_size == self.phase2_size:
-            text = (
-                f"{n} members: a command and a new leader each need {_of(self.phase2_size, n)}; "
-                f"{_may_crash(n - self.phase2_size, n)}"
-            )
-        else:
-            text = (
-                f"{n} members: a command needs {_of(self.phase2_size, n)}; "
-                f"{_may_crash(n - self.phase2_size, n)} under a stable leader. "
-                f"A new leader needs {_of(self.phase1_size, n)}; "
-                f"{_may_crash(n - self.phase1_size, n)} during an election"
-            )
+        first, second = self.phase1_size, self.phase2_size
+        election = _of(first, n), _may_crash(n - first, n)
+        command = _of(second, n), _may_crash(n - second, n)
+        text = f"{n} members: {_needs(command, election)}"
         if self.fast_size:
             text += f". The fast path needs {_of(self.fast_size, n)}; "
             text += _may_crash(n - self.fast_size, n)
@@ -193,11 +185,9 @@ class Grid(Quorums, frozen=True):
         n, rows, columns = len(self.members), len(self.rows), len(self.rows[0])
         if n == 1:
             return _alone(self.members)
-        return (
-            f"{n} members in {counted(rows, 'row')} of {columns}: a command needs all of a column, "
-            f"{_of(rows, n)}; {_may_crash(columns - 1, n)} under a stable leader. A new leader "
-            f"needs all of a row, {_of(columns, n)}; {_may_crash(rows - 1, n)} during an election"
-        )
+        command = f"all of a column, {_of(rows, n)}", _may_crash(columns - 1, n)
+        election = f"all of a row, {_of(columns, n)}", _may_crash(rows - 1, n)
+        return f"{n} members in {counted(rows, 'row')} of {columns}: {_needs(command, election)}"
 
     def explain(self, votes: Iterable[str]) -> str:
         """Return a diagram of the grid with the voters in brackets, and each phase's status."""
@@ -293,17 +283,9 @@ class Weighted(Quorums, frozen=True):
         if n == 1:
             return _alone(self.members)
         listed = ", ".join(f"{member} {weight}" for member, weight in self.weights)
-        text = f"{n} members of weight {self.total} in all ({listed}): "
-        if first == second:
-            return (
-                f"{text}a command and a new leader each need votes of weight {second}; "
-                f"{self._may_crash(second)}"
-            )
-        return (
-            f"{text}a command needs votes of weight {second}; {self._may_crash(second)} under a "
-            f"stable leader. A new leader needs votes of weight {first}; "
-            f"{self._may_crash(first)} during an election"
-        )
+        election = f"votes of weight {first}", self._may_crash(first)
+        command = f"votes of weight {second}", self._may_crash(second)
+        return f"{n} members of weight {self.total} in all ({listed}): {_needs(command, election)}"
 
     def _may_crash(self, needed: int) -> str:
         down = self._tolerance(needed)
@@ -487,14 +469,10 @@ def _weighted(
     )
 
 
-@lru_cache(maxsize=1024)
-def _joint(old: Quorums, new: Quorums) -> Joint:
-    return Joint(old, new)
+_joint = lru_cache(maxsize=1024)(Joint)
 
 
-@lru_cache(maxsize=1024, typed=True)
-def _system(members: tuple[str, ...], phase1: int, phase2: int, fast: int) -> QuorumSystem:
-    return QuorumSystem(members, phase1, phase2, fast)
+_system = lru_cache(maxsize=1024, typed=True)(QuorumSystem)
 
 
 def _check(members: tuple[str, ...], phase1: int, phase2: int, fast: int) -> None:
@@ -539,6 +517,16 @@ def _sorted(members: Iterable[str]) -> tuple[str, ...]:
 
 def _alone(members: tuple[str, ...]) -> str:
     return f"1 member, {members[0]}, decides alone; it may not crash"
+
+
+def _needs(command: tuple[str, str], election: tuple[str, str]) -> str:
+    """Describe both phases, each given as the votes it needs and the crashes it survives."""
+    if command == election:
+        return f"a command and a new leader each need {'; '.join(command)}"
+    return (
+        f"a command needs {'; '.join(command)} under a stable leader. "
+        f"A new leader needs {'; '.join(election)} during an election"
+    )
 
 
 def _of(size: int, n: int) -> str:

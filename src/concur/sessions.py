@@ -109,6 +109,11 @@ class Sessions(msgspec.Struct, frozen=True, array_like=True):
                     bodies[command.session, seq] = command.body
         return list(bodies.values())
 
+    def results_of(self, name: str) -> dict[int, bytes | None]:
+        """Return the results that the session `name` still has, by sequence number."""
+        session = self.table.get(name)
+        return {} if session is None else dict(session.results)
+
     def _open(self, state: Any, command: Command) -> "tuple[Any, Sessions, bytes]":
         passed = self.passed + 1
         name = f"{command.session.removeprefix(_OPENING)}.{passed}"

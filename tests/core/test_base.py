@@ -235,3 +235,20 @@ def test_a_written_constructor_keeps_its_signature():
             super().__init__(reads=reads, **params)
 
     assert str(inspect.signature(Leased)) == "(reads='lease', **params)"
+
+
+def test_the_default_roles_run_the_declared_replica_and_client():
+    class Mine(Protocol):
+        replica, client = Raft.replica, Raft.client
+
+    assert Mine().roles() == Raft().roles()[:2]
+
+
+def test_witnesses_do_not_silently_replace_a_subclass_client():
+    class Mine(Raft):
+        class Client(Raft.client): ...
+
+        client = Client
+
+    with pytest.raises(BadInput, match="need plain raft"):
+        Mine(witnesses=("r3",)).validate(3)

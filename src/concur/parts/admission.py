@@ -5,12 +5,32 @@ Such clients have no sessions. What they send again after a timeout, and whether
 """
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Self
+
+import msgspec
 
 from concur.effects import Definite
 from concur.errors import BadInput
+from concur.messages import encode
 from concur.node import Node, seconds
 from concur.parts.client import FULL
+
+
+class KeyOperation(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """An outstanding command on one key. A protocol's subclass adds fields for its progress."""
+
+    op: int
+    body: bytes
+    key: bytes
+    read: bool
+    until_ns: int
+
+    @classmethod
+    def of(cls, client: Node[Any], op: int, body: bytes) -> Self:
+        """Return the operation for a command that `client` has just admitted."""
+        command = client.machine.recall(body)
+        key, read = encode(client.machine.key(command)), client.machine.read_only(command)
+        return cls(op, body, key, read, client.uptime + seconds(client.params.deadline_s))
 
 
 def admit(

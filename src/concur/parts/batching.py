@@ -17,7 +17,6 @@ PIPELINE_BYTES_MAX are in flight.
 """
 
 from abc import abstractmethod
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -25,10 +24,8 @@ from concur.effects import Timer, TurnEnd
 from concur.messages import Command
 from concur.node import Node, invariant, on, seconds
 from concur.parts.client import NotLeader, Overloaded, Read, Reply, Request
-from concur.parts.parameters import BatchedProtocol
+from concur.parts.parameters import B
 from concur.status import ReplicaStatus
-
-B = TypeVar("B", bound=BatchedProtocol)
 
 COMMAND_BYTES_MAX = 16 << 20
 """Maximum size of a command's body. Leaders do not accept larger ones, so callers must check."""
@@ -167,6 +164,11 @@ class Batching(Node[B]):
             self.waiting_bytes -= len(command.body)
         self.queue = ()
         self.in_flight_bytes = 0  # the protocol redirects the clients of proposed commands
+
+    def redirect_batch(self, clients: tuple[str, ...], batch: tuple[Command, ...], to: str) -> None:
+        """Refer the `clients` of a proposed batch, if it has any, to the leader `to`."""
+        for client, command in zip(clients, batch, strict=bool(clients)):
+            self.send(client, NotLeader(command.session, command.seq, to))
 
     @invariant
     def queues_stay_under_their_limits(self) -> bool:

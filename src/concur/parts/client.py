@@ -16,7 +16,7 @@ commands bypass the log if the protocol has a read path. All state is volatile: 
 is a new client, and uses no session name of an earlier incarnation.
 """
 
-from typing import TypeVar
+from typing import Any
 
 import msgspec
 
@@ -27,11 +27,9 @@ from concur.machines.base import LongRunning
 from concur.machines.batch import Batch
 from concur.messages import Command, Message, SessionName, decode
 from concur.node import Node, invariant, on, seconds
-from concur.parts.parameters import LogProtocol
+from concur.parts.parameters import L
 from concur.sessions import IN_FLIGHT_MAX, opening
 from concur.values import Map
-
-C = TypeVar("C", bound=LogProtocol)
 
 HOPS_MAX = 3
 """Consecutive redirects followed immediately. The next one waits, so that hints cannot loop."""
@@ -172,7 +170,7 @@ def asymmetric_replicas(world: Circumstances) -> tuple[str, ...]:
     return world.config.members[:1]
 
 
-class Client(Node[C]):
+class Client(Node[L]):
     """A client that sends commands to the presumed leader, and tries the others in turn.
 
     Subclass it for your protocol, whose parameters must extend `LogProtocol` (`retry_s`,
@@ -431,6 +429,14 @@ class Client(Node[C]):
     @invariant
     def outstanding_commands_stay_under_their_limit(self) -> bool:
         return len(self.operations) <= IN_FLIGHT_MAX + 1  # plus the one that opens a session
+
+
+class ReadModeClient(Client[L]):
+    """A client whose reads bypass the log unless its protocol's parameter `reads` is "log"."""
+
+    def reads_bypass_log(self) -> bool:
+        params: Any = self.params
+        return bool(params.reads != "log")
 
 
 told_apart = asymmetric_replicas  # the released name

@@ -16,7 +16,7 @@ changes.
 """
 
 from abc import abstractmethod
-from typing import ClassVar, TypeVar
+from typing import ClassVar
 
 from concur.effects import Timer
 from concur.machines.batch import Batch
@@ -24,11 +24,9 @@ from concur.machines.lookahead import Lookahead
 from concur.messages import Command
 from concur.node import on
 from concur.parts.client import Reply
-from concur.parts.parameters import LogProtocol
+from concur.parts.parameters import L
 from concur.parts.reads import PendingRead, QuorumReads
 from concur.parts.transfer import Snapshots
-
-L = TypeVar("L", bound=LogProtocol)
 
 SLICE_BYTES = 32 << 10
 """Bytes of commands after which a step stops executing."""
@@ -72,6 +70,10 @@ class Execution(Snapshots[L]):
             if mark is not None:
                 self.take_snapshot(mark)
         return size
+
+    def executed_index(self) -> int:
+        """Return the index of the last executed entry, as `QuorumReads` needs it."""
+        return self.committed
 
 
 class SlicedExecution(Execution[L]):

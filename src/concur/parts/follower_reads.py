@@ -10,7 +10,7 @@ covers all that earlier leaders announced. So no later read, at any replica, ret
 A reply stays true however late it arrives, and covers all earlier requests of its incarnation.
 """
 
-from typing import ClassVar, TypeVar
+from typing import ClassVar
 
 import msgspec
 
@@ -19,10 +19,8 @@ from concur.messages import Count, Message
 from concur.node import on
 from concur.parts.client import NotLeader, Read, Reply
 from concur.parts.execution import SlicedExecution
-from concur.parts.parameters import BatchedProtocol
+from concur.parts.parameters import B
 from concur.parts.reads import READ_ROUNDS_MAX, QuorumReads
-
-B = TypeVar("B", bound=BatchedProtocol)
 
 INDEXES_MAX = 1024
 """Replies that may wait at a leader, or at a replica. A further one replaces the last."""

@@ -21,15 +21,12 @@ from typing import Any, TypeVar
 import msgspec
 
 from concur.base import REPLICAS_MAX, Protocol, Role
-from concur.effects import Definite, Indefinite, Invoke, Ok, Timer
+from concur.effects import Definite, Indefinite, Invoke, Ok, Outcome, Timer
 from concur.errors import BadInput
 from concur.messages import Message, decode, encode
 from concur.node import Config, Node, on, seconds
-from concur.parts.parameters import BatchedProtocol, LogProtocol
+from concur.parts.parameters import B, L
 from concur.parts.reads import QuorumReads
-
-L = TypeVar("L", bound=LogProtocol)
-B = TypeVar("B", bound=BatchedProtocol)
 
 
 class Order(msgspec.Struct, frozen=True, array_like=True):
@@ -145,9 +142,7 @@ class Operator(Node[L]):
     @on(Done)
     def handle_done(self, source: str, m: Done) -> None:
         if self.order is not None and m.number == self.number:
-            self.order = None
-            self.cancel_timer("ask")
-            self.complete(self.op, Ok(b""))
+            self._complete(Ok(b""))
 
     @on(Refused)
     def handle_refused(self, source: str, m: Refused) -> None:
@@ -164,9 +159,12 @@ class Operator(Node[L]):
             self.set_timer("ask", self.jitter(self.params.retry_s / 8, self.params.retry_s / 4))
 
     def _finish(self, why: str) -> None:
+        self._complete(Indefinite(why))
+
+    def _complete(self, outcome: Outcome) -> None:
         self.order = None
         self.cancel_timer("ask")
-        self.complete(self.op, Indefinite(why))
+        self.complete(self.op, outcome)
 
 
 class PendingOrder(msgspec.Struct, frozen=True, array_like=True):

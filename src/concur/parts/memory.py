@@ -29,6 +29,7 @@ disk. The role chooses between them by naming the class.
 from concur.base import Protocol
 from concur.messages import Message
 from concur.node import Node, durable, invariant, on
+from concur.parts.paging import take_within
 from concur.values import Map
 
 CELLS_MAX = 1 << 20
@@ -140,15 +141,9 @@ class Memory(Node[Protocol]):
 
     @on(ReadCells)
     def read_many(self, source: str, m: ReadCells) -> None:
-        values: list[bytes | None] = []
-        left = READ_BYTES_MAX
-        for address in m.addresses:
-            value = self.cells.get(address)
-            left -= len(value or b"")
-            if values and left < 0:
-                break
-            values.append(value)
-        self.send(source, CellValues(m.op, tuple(values)))
+        cells = map(self.cells.get, m.addresses)
+        values = take_within(READ_BYTES_MAX, cells, lambda value: len(value or b""))
+        self.send(source, CellValues(m.op, values))
 
     @on(WriteCell)
     def write(self, source: str, m: WriteCell) -> None:

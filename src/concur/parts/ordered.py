@@ -15,7 +15,7 @@ It relies on no controller, disk or clock for its session number.
 """
 
 from abc import abstractmethod
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 
@@ -24,11 +24,9 @@ from concur.messages import NOOP, Command, Message
 from concur.node import SECOND, Node, invariant, on
 from concur.parts.batching import COMMAND_BYTES_MAX
 from concur.parts.client import Reply, Request
-from concur.parts.parameters import LogProtocol
+from concur.parts.parameters import L
 from concur.parts.reorder import ReorderBuffer
 from concur.status import ReplicaStatus
-
-P = TypeVar("P", bound=LogProtocol)
 
 EARLY_MAX = 4096
 """Maximum number of out-of-order messages that a receiver buffers."""
@@ -81,7 +79,7 @@ def no_op(sequencer: int, session: int, number: int, place: tuple[int, ...] = ()
     return Stamped(sequencer, session, number, "", NOOP, place)
 
 
-class Sequencer(Node[P]):
+class Sequencer(Node[L]):
     """A switch that numbers and multicasts requests at line rate. It has no durable state."""
 
     session: int = 0
@@ -113,7 +111,7 @@ class Sequencer(Node[P]):
         return ()
 
 
-class EndHost(Sequencer[P]):
+class EndHost(Sequencer[L]):
     """A sequencer on an ordinary server. The group's leader must send it `EndSession` regularly.
 
     **A session is never reused.** A process may have lost its directory or run from an old copy,
@@ -157,7 +155,7 @@ class EndHost(Sequencer[P]):
         return session_after(self, session)
 
 
-class Receiver(Node[P]):
+class Receiver(Node[L]):
     """A group member that delivers the sequencers' messages in order.
 
     The protocol implements `may_take`, `accept`, `session_terminated`, `is_dropped` and `refuse`.

@@ -201,6 +201,11 @@ class HeartbeatProtocol(BatchedProtocol):
         yield from log_size_problems(self, "snapshot_every", "lag_max")
 
 
+# The protocols of the parts that need these parameters.
+L = TypeVar("L", bound=LogProtocol)
+B = TypeVar("B", bound=BatchedProtocol)
+
+
 class PreVoteProtocol(HeartbeatProtocol):
     """A `HeartbeatProtocol` whose elections use `concur.parts.pre_vote`."""
 

@@ -16,17 +16,14 @@ executing entries, `renew_reads` on becoming leader and `reject_reads` on steppi
 
 from abc import abstractmethod
 from operator import itemgetter
-from typing import TypeVar
 
 import msgspec
 
 from concur.node import invariant, on
 from concur.parts.batching import Batching
 from concur.parts.client import NotLeader, Read, Reply
-from concur.parts.parameters import BatchedProtocol
+from concur.parts.parameters import B
 from concur.values import Map
-
-B = TypeVar("B", bound=BatchedProtocol)
 
 _round = itemgetter(1)
 

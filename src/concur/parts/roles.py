@@ -23,7 +23,7 @@ from concur.effects import Ok, PeerDown, Start, Timer
 from concur.features import QUOTAS
 from concur.messages import Count, Message
 from concur.node import Node, on, seconds
-from concur.parts.client import Client, NotLeader, Operation, Read, Reply, Request
+from concur.parts.client import NotLeader, Operation, Read, ReadModeClient, Reply, Request
 from concur.parts.follower_reads import FollowerReads, ReadIndex, ReadIndexReply
 from concur.parts.parameters import HeartbeatProtocol, duration, setting
 from concur.status import ReplicaStatus
@@ -262,7 +262,7 @@ class RoleReplica(FollowerReads[R]):
             self.send(source, Nearby(m.number, self.leader))
 
 
-class RoleClient(Client[Any]):
+class RoleClient(ReadModeClient[Any]):
     """A client that avoids witnesses, and first tries each read at its nearest replica, if that
     is a read replica. While it reads, it looks for the nearest once in `retry_s`. The answer
     names the leader, whose loss the client would otherwise notice only when a write times out.
@@ -286,9 +286,6 @@ class RoleClient(Client[Any]):
     def _is_known(self, replica: str) -> bool:
         """Any replica may lead while a rolling restart changes the roles."""
         return replica in super().replicas
-
-    def reads_bypass_log(self) -> bool:
-        return bool(self.params.reads != "log")
 
     def address(self, to: str) -> str:
         return to or self.leader or self.replicas[0]

@@ -49,12 +49,11 @@ from concur.parts.client import (
     Reply,
     Request,
 )
-from concur.parts.parameters import ONE_SITE_S, LogProtocol, amount, duration, setting
+from concur.parts.parameters import ONE_SITE_S, L, amount, duration, setting
 from concur.search_hints import SearchContext, SearchSpace
 from concur.values import Map
 
 P = TypeVar("P", bound=Protocol)
-C = TypeVar("C", bound=LogProtocol)
 
 POLICIES = ("nearest", "random", "two-choices", "hedged", "tied", "probe")
 
@@ -493,7 +492,7 @@ class Router(Node[Any]):
             self.routes = self.routes.remove(number)
 
 
-class RoutedClient(Client[C], Router):
+class RoutedClient(Client[L], Router):
     """The shared client with a `Router`. List it before the protocol's own client.
 
     The protocol calls `route` in `send_read` with a read's seq as the number, and in

@@ -98,9 +98,7 @@ class SwitchingOperator(Operator[L]):
         if self.uptime >= self.until_ns - seconds(self.params.deadline_s - self.params.retry_s):
             self._finish(m.why)
         else:
-            self.order = None
-            self.cancel_timer("ask")
-            self.complete(self.op, Definite(m.why))
+            self._complete(Definite(m.why))
 
 
 SWITCHING_OPERATOR = msgspec.structs.replace(OPERATOR, node=SwitchingOperator)

@@ -150,11 +150,8 @@ class MRTOMReplica(Replica):
     def reply_again(self, slot: int, m: Stamped) -> None:
         if not self.leads():
             self.reply(slot, m)
-            return
-        session = self.sessions.table.get(m.command.session)
-        for seq, result in session.results if session is not None else ():
-            if seq == m.command.seq:
-                self.reply(slot, m, result)
+        elif m.command.seq in (results := self.sessions.results_of(m.command.session)):
+            self.reply(slot, m, results[m.command.seq])
 
 
 class MRTOM(NOPaxos):

@@ -3,13 +3,11 @@
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, ClassVar, TypeVar
 
-import msgspec
 from msgspec.structs import replace
 
 from concur.effects import Definite, Indefinite, Invoke, Ok, Outcome, Timer
-from concur.messages import encode
-from concur.node import invariant, on, seconds
-from concur.parts.admission import admit, result_after, set_retry_timer
+from concur.node import invariant, on
+from concur.parts.admission import KeyOperation, admit, result_after, set_retry_timer
 from concur.parts.client import DEADLINE_PASSED
 from concur.parts.incarnations import Incarnations
 from concur.protocols.abd.messages import (
@@ -31,18 +29,13 @@ if TYPE_CHECKING:
 A = TypeVar("A", bound="ABD")
 
 
-class Operation(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class Operation(KeyOperation, frozen=True):
     """An `Invoke` that has not completed.
 
     In phase 1, `entry` is the highest reported so far, and `behind` has the replicas that reported
     a lower one. In phase 2 (`storing`), `entry` is fixed. `replies` are those of the current phase.
     """
 
-    op: int
-    body: bytes
-    key: bytes
-    read: bool
-    until_ns: int
     storing: bool = False
     entry: Entry = UNWRITTEN
     replies: Map[str, Standing] = Map()
@@ -67,11 +60,8 @@ class Client(Incarnations[A]):
         """Start phase 1 of operation `op`, unless its command `body` cannot be served."""
         if not admit(self, op, body, full=len(self.operations) >= IN_FLIGHT_MAX):
             return
-        command = self.machine.recall(body)
         self.last_request += 1
-        key, read = encode(self.machine.key(command)), self.machine.read_only(command)
-        operation = Operation(op, body, key, read, self.uptime + seconds(self.params.deadline_s))
-        self.send_phase((self.incarnation, self.last_request), operation)
+        self.send_phase((self.incarnation, self.last_request), Operation.of(self, op, body))
 
     def send_phase(self, request: RequestId, operation: Operation) -> None:
         """Send the current phase to the replicas whose reply is missing or no longer counts."""

@@ -20,6 +20,7 @@ from concur.logs import Base, Log
 from concur.messages import NOOP, Command, Count, Message
 from concur.node import Node, invariant, on
 from concur.parts.conflicts import execute_unordered
+from concur.parts.paging import take_until
 from concur.protocols.epaxos import EPaxos
 from concur.protocols.virtual_log.chain import Segment
 from concur.protocols.virtual_log.loglet import NOTE, RESERVED, with_memo
@@ -154,12 +155,10 @@ class Standby(Replica):
             is_held = record.base.index <= after < record.last_index
             if not is_held or self.is_congested(name, "follow"):
                 continue
-            commands, size_bytes = record.since(after, BATCH_COMMANDS_MAX), 0
-            for count, command in enumerate(commands):
-                if size_bytes >= BATCH_BYTES_MAX or after < self.recorded_from == after + count:
-                    commands = commands[:count]
-                    break
-                size_bytes += command.weight
+            commands = record.since(after, BATCH_COMMANDS_MAX)
+            if after < self.recorded_from:  # a message stays within one segment
+                commands = commands[: self.recorded_from - after]
+            commands = take_until(BATCH_BYTES_MAX, commands, lambda command: command.weight)
             self.send(name, Executed(self.segment_after(after), self.incarnation, after, commands))
             self.following = self.following.remove(name)
 

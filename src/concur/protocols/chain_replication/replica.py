@@ -18,6 +18,7 @@ from concur.parts.client import NotLeader, Read, Reply
 from concur.parts.execution import SlicedExecution
 from concur.parts.incarnations import Incarnations
 from concur.parts.leases import Leases
+from concur.parts.paging import take_until
 from concur.parts.reads import READ_ROUNDS_MAX, PendingRead
 from concur.parts.recovery import Recoverable, StoredLog, stored_after
 from concur.parts.rejoin import UNBORN, has_lost_state
@@ -397,15 +398,13 @@ class Replica(
         if self.is_congested(source, CATCH_UP):
             return
         log = self.log
-        start = end = m.last[1] if self.holds(m.last) else min(m.matched, log.last_index)
+        start = m.last[1] if self.holds(m.last) else min(m.matched, log.last_index)
         if start < log.base.index:
             self.offer_snapshot(source)
             return
-        size = 0
-        while end < min(log.last_index, start + FETCH_ENTRIES_MAX) and size < FETCH_BYTES_MAX:
-            end += 1
-            size += weight(log[end])
-        entries, more = log.since(start, end - start), end < log.last_index
+        entries = take_until(FETCH_BYTES_MAX, log.since(start, FETCH_ENTRIES_MAX), weight)
+        end = start + len(entries)
+        more = end < log.last_index
         committed = self.position_at(min(self.committed, end))
         if entries:
             self.observe("suffix_resent", len(entries))
@@ -530,9 +529,6 @@ class Replica(
     def index_for(self, body: bytes) -> int:
         """Return the index that must be executed before the read `body` is served."""
         return self.read_index()
-
-    def executed_index(self) -> int:
-        return self.committed
 
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         return len(replicas) > len(self.config.members) // 2

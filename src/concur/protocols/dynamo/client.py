@@ -3,14 +3,13 @@
 from collections.abc import Container, Sequence
 from typing import TYPE_CHECKING
 
-import msgspec
 from msgspec.structs import replace
 
 from concur.effects import Definite, Indefinite, Invoke, Ok, Timer
 from concur.machines import Versioned
 from concur.messages import digest, encode
-from concur.node import Node, invariant, on, seconds
-from concur.parts.admission import admit, result_after, set_retry_timer
+from concur.node import Node, invariant, on
+from concur.parts.admission import KeyOperation, admit, result_after, set_retry_timer
 from concur.parts.client import DEADLINE_PASSED
 from concur.protocols.dynamo.messages import (
     Coordinate,
@@ -34,7 +33,7 @@ LINGERING_MAX = 32
 """Completed operations that wait for their other replies, to find stale and unreachable hosts."""
 
 
-class Operation(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class Operation(KeyOperation, frozen=True):
     """An `Invoke` that has not completed, or that is `done` and still has hosts to wait for.
 
     `hosts` is the key's preference list, beside the `former` one while the ring changes. `replies`
@@ -43,11 +42,6 @@ class Operation(msgspec.Struct, frozen=True, array_like=True, gc=False):
     that acknowledged, and `stands_for` the owner for which each host was asked.
     """
 
-    op: int
-    body: bytes
-    key: bytes
-    read: bool
-    until_ns: int
     hosts: tuple[str, ...] = ()
     waiting: Set[str] = Set()
     replies: Map[str, Object] = Map()
@@ -119,13 +113,9 @@ class Client(Node["Dynamo"]):
         """Start operation `op`, unless its command `body` cannot be served."""
         if not admit(self, op, body, full=self.is_full()):
             return
-        command = self.machine.recall(body)
         self.last_request += 1
         self.outstanding += 1
-        key, read = encode(self.machine.key(command)), self.machine.read_only(command)
-        until_ns = self.uptime + seconds(self.params.deadline_s)
-        operation = Operation(op, body, key, read, until_ns)
-        self.restart((self.incarnation, self.last_request), operation)
+        self.restart((self.incarnation, self.last_request), Operation.of(self, op, body))
 
     def restart(self, request: RequestId, operation: Operation) -> None:
         """Find the hosts of an operation, and begin with its query."""

@@ -5,6 +5,7 @@ from typing import ClassVar
 from concur.effects import Start, Timer
 from concur.messages import digest, encode
 from concur.node import durable, invariant, on, seconds
+from concur.parts.paging import take_until
 from concur.parts.parameters import with_room
 from concur.protocols.dynamo.anti_entropy import AntiEntropy
 from concur.protocols.dynamo.messages import (
@@ -117,13 +118,9 @@ class Replica(AntiEntropy):
 
     def hand_off(self, owner: str) -> None:
         """Send `owner` its first hints. They stay here: each may be one of a write's w copies."""
-        objects, room = [], self.params.chunk_bytes_max
-        for (intended, key), hint in self.hints.items():
-            if intended == owner and room > 0:
-                objects.append((key, hint))
-                room -= len(encode(objects[-1]))
-        if objects:
-            self.send(owner, Handoff(tuple(objects)))
+        hints = ((key, hint) for (intended, key), hint in self.hints.items() if intended == owner)
+        if objects := take_until(self.params.chunk_bytes_max, hints, lambda h: len(encode(h))):
+            self.send(owner, Handoff(objects))
 
     @on(Handoff, paper="SOSP07, 4.6")
     def handle_handoff(self, source: str, m: Handoff) -> None:

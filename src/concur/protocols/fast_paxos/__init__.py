@@ -123,7 +123,7 @@ class FastPaxos(MultiPaxos):
         with majorities (mutant P4 rounds down). A fast quorum is also at least a phase-1 quorum, so
         that it intersects the phase-2 quorums that confirm reads.
         """
-        classic = self.quorums([f"r{i + 1}" for i in range(replicas)]).phase1_size
+        classic = self._quorums_of(replicas).phase1_size
         return max((2 * replicas - classic) // 2 + 1, classic)
 
     def tolerated_differences(self, other: Self, replicas: int) -> tuple[str, ...]:

@@ -3,20 +3,17 @@
 from typing import TYPE_CHECKING
 
 from concur.messages import Command
-from concur.parts.client import Client, Operation, Reply, Request
+from concur.parts.client import Operation, ReadModeClient, Reply, Request
 
 if TYPE_CHECKING:
     from concur.protocols.fast_paxos import FastPaxos  # noqa: F401 - named in quotes
 
 
-class FastClient(Client["FastPaxos"]):
+class FastClient(ReadModeClient["FastPaxos"]):
     """The shared client, as a proposer. It need not know whether rounds are fast or classic.
 
     `leader` is the presumed coordinator, which serves the reads that bypass the log.
     """
-
-    def reads_bypass_log(self) -> bool:
-        return self.params.reads == "quorum"
 
     def _send(self, operation: Operation, to: str = "", timeouts: int = 0, hops: int = 0) -> None:
         super()._send(operation, to, timeouts, hops)

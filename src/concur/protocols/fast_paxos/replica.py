@@ -197,11 +197,8 @@ class FastReplica(Replica):
 
     def past_reply(self, command: Command) -> Reply | None:
         """Return the reply to `command` if the session table shows that it was executed."""
-        session = self.sessions.table.get(command.session)
-        for seq, result in session.results if session is not None else ():
-            if seq == command.seq:
-                return Reply(command.session, seq, result)
-        return None
+        results = self.sessions.results_of(command.session)
+        return Reply(*command.id, results[command.seq]) if command.seq in results else None
 
     def enqueue(self, client: str, command: Command) -> bool:
         """Queue a command at the coordinator, and return False if the queue rejected it."""

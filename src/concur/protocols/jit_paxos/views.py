@@ -7,6 +7,8 @@ the views cycle through every set of f backups, so any f crashes leave some view
 
 from functools import lru_cache
 
+from concur.numerics import comb, nth_combination
+
 MEMBERS_MAX = 21
 """With more members, a few years of view changes could take the view number to COUNT_MAX."""
 
@@ -21,19 +23,7 @@ def quorum_of(view: int, members: tuple[str, ...]) -> tuple[str, ...]:
     n = len(members)
     first = view % n
     others = (*members[first + 1 :], *members[:first])
-    needed = quorum_size(n) - 1
-    chosen, number = [], view // n % comb(n - 1, needed)
-    for at, other in enumerate(others):
-        # `with_it` counts the remaining sets that begin with `other`.
-        if needed == 0:
-            break
-        with_it = comb(n - 2 - at, needed - 1)
-        if number < with_it:
-            chosen.append(other)
-            needed -= 1
-        else:
-            number -= with_it
-    return (members[first], *chosen)
+    return members[first], *nth_combination(others, quorum_size(n) - 1, view // n)
 
 
 def next_view(after: int, quorum: tuple[str, ...], members: tuple[str, ...]) -> int:
@@ -54,13 +44,3 @@ def next_view(after: int, quorum: tuple[str, ...], members: tuple[str, ...]) -> 
     if view <= after:
         view += -(-(after + 1 - view) // (sets * n)) * sets * n
     return view
-
-
-def comb(n: int, k: int) -> int:
-    """Return the binomial coefficient. Protocols do not import `math` (docs/contract.md, rule
-    13).
-    """
-    result = 1
-    for i in range(k):
-        result = result * (n - i) // (i + 1)
-    return result

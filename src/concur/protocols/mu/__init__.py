@@ -88,7 +88,7 @@ from typing import ClassVar
 from concur.base import Role, Tags, client_role
 from concur.exercises import Exercise, standard_exercises
 from concur.parts import parameters as shared
-from concur.parts.client import Client
+from concur.parts.client import ReadModeClient
 from concur.parts.memory import Memory
 from concur.parts.parameters import amount, choice, duration
 from concur.protocols.mu.cells import LogMemory
@@ -97,11 +97,8 @@ from concur.protocols.mu.replica import Replica
 __all__ = ["Mu"]
 
 
-class MuClient(Client["Mu"]):
+class MuClient(ReadModeClient["Mu"]):
     """The shared client. Reads bypass the log unless `reads` is "log"."""
-
-    def reads_bypass_log(self) -> bool:
-        return self.params.reads == "quorum"
 
 
 class Mu(shared.BatchedProtocol):

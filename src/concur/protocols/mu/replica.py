@@ -31,7 +31,6 @@ from concur.effects import LinkDown, LinkUp, Snapshot, Start, Timer
 from concur.logs import Base, Log, Mark
 from concur.messages import Command, encode
 from concur.node import invariant, on, seconds
-from concur.parts.client import NotLeader
 from concur.parts.execution import Execution
 from concur.parts.memory import (
     UNANSWERED,
@@ -302,9 +301,6 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
           leader again. This leader would then have read q there and stepped down.
         """
         return max(self.last_adopted, self.committed)
-
-    def executed_index(self) -> int:
-        return self.committed
 
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         return len(replicas) >= self.majority
@@ -874,8 +870,7 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         self.cancel_timer("attempt")
         self.cancel_timer("tend")
         for proposed in self.proposals.values():
-            for client, command in zip(proposed.clients, proposed.value, strict=False):
-                self.send(client, NotLeader(command.session, command.seq, self.leader))
+            self.redirect_batch(proposed.clients, proposed.value, self.leader)
         self.proposals, self.pending = Map(), Set()
         # Withdraw outstanding requests, so that they do not revoke another leader's permission.
         silent = tuple([m for r, m in self.memories.items() if r not in self.granted])

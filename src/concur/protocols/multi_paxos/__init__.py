@@ -71,7 +71,7 @@ from concur.effects import PeerDown, Synced
 from concur.errors import BadInput
 from concur.exercises import UNSYNCED_WRITE, Exercise, standard_exercises
 from concur.parts import parameters as shared
-from concur.parts.client import Client, asymmetric_replicas
+from concur.parts.client import ReadModeClient, asymmetric_replicas
 from concur.parts.parameters import amount, choice
 from concur.parts.roles import ROLE_PARAMETERS, RoleProtocol
 from concur.protocols.multi_paxos.audit import audit
@@ -85,13 +85,10 @@ from concur.status import Cell
 __all__ = ["MultiPaxos"]
 
 
-class MultiPaxosClient(Client["MultiPaxos"]):
+class MultiPaxosClient(ReadModeClient["MultiPaxos"]):
     """The shared client. Reads bypass the log unless `reads` is "log"."""
 
     opts_in_ = (PeerDown,)
-
-    def reads_bypass_log(self) -> bool:
-        return self.params.reads == "quorum"
 
 
 class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
@@ -159,19 +156,22 @@ class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
             one = n // 2 + 1 if two is None else max(1, n - two + 1)
         return flexible(members, one, max(1, n - one + 1) if two is None else two)
 
+    def _quorums_of(self, replicas: int) -> QuorumSystem:
+        return self.quorums([f"r{i + 1}" for i in range(replicas)])
+
     def derived_params(self, replicas: int) -> dict[str, object]:
-        sizes = self.quorums([f"r{i + 1}" for i in range(replicas)])
+        sizes = self._quorums_of(replicas)
         return {"phase1_quorum": sizes.phase1_size, "phase2_quorum": sizes.phase2_size}
 
     def tolerated_differences(self, other: Self, replicas: int) -> Collection[str]:
         """Quorums may differ if every phase-1 quorum still intersects every phase-2 quorum."""
-        both = [each.quorums([f"r{i + 1}" for i in range(replicas)]) for each in (self, other)]
+        both = [each._quorums_of(replicas) for each in (self, other)]
         intersect = all(a.phase1_size + b.phase2_size > replicas for a in both for b in both)
         return ("phase1_quorum", "phase2_quorum") if intersect else ()
 
     def problems(self, replicas: int) -> Iterable[str]:
         try:
-            self.quorums([f"r{i + 1}" for i in range(replicas)])
+            self._quorums_of(replicas)
         except BadInput as error:
             yield str(error)
         yield from super().problems(replicas)
@@ -182,15 +182,14 @@ class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
         return super().search_space(context) | {"phase2_quorum": (None, *smaller)}
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
-        sizes = self.quorums([f"r{i + 1}" for i in range(replicas)])
-        path = RequestPath("leader", sizes.phase2_size)
+        path = RequestPath("leader", self._quorums_of(replicas).phase2_size)
         return path, path
 
     def allows_thrifty(self, replicas: int) -> bool:
         """Return whether a majority is a phase-2 quorum. A subclass with its own replica, which may
         use relays or fast quorums, must override this to allow it.
         """
-        sizes = self.quorums([f"r{i + 1}" for i in range(replicas)])
+        sizes = self._quorums_of(replicas)
         is_plain = self.replica is Replica and not self.read_replicas
         return is_plain and sizes.phase2_size <= replicas // 2 + 1
 
@@ -223,5 +222,4 @@ class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
         return self.with_roles(*super().roles())
 
     def crash_tolerance(self, replicas: int) -> int:
-        sizes = self.quorums([f"r{i + 1}" for i in range(replicas)])
-        return replicas - max(sizes.phase1_size, sizes.phase2_size)
+        return self._quorums_of(replicas).crash_tolerance()

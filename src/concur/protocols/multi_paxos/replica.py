@@ -16,9 +16,8 @@ import msgspec
 from concur.effects import CATCH_UP, PeerDown, Snapshot, Start, Synced, Timer
 from concur.features import ANNOUNCED
 from concur.logs import Mark
-from concur.messages import Command
+from concur.messages import Command, weight_of
 from concur.node import durable, invariant, on, seconds
-from concur.parts.client import NotLeader
 from concur.parts.execution import SlicedExecution
 from concur.parts.incarnations import Incarnations
 from concur.parts.leader_liveness import AnnounceCommit, LeaderLiveness
@@ -325,16 +324,11 @@ class Replica(
         for name in ("heartbeat", "resend", "quorum"):
             self.cancel_timer(name)
         for proposal in self.proposals.values():
-            for client, command in zip(proposal.clients, proposal.value, strict=False):
-                self.send(client, NotLeader(command.session, command.seq, ""))
+            self.redirect_batch(proposal.clients, proposal.value, "")
         self.proposals, self.in_flight_bytes = Map(), 0
         # Reset these too, so that the model checker sees equivalent states as equal.
-        self.last_inherited, self.next_slot, self.responded, self.responded_before = (
-            0,
-            1,
-            Set(),
-            Set(),
-        )
+        self.last_inherited, self.next_slot = 0, 1
+        self.responded = self.responded_before = Set()
 
     def leads(self) -> bool:
         return self.phase == LEADING
@@ -373,26 +367,21 @@ class Replica(
         # A large promise is sent in parts. Votes below m.ballot cannot change between parts,
         # because the promise precedes the first one, so the parts add up to one consistent
         # response.
-        slot, commands, size_bytes = max(m.slot, self.compacted + 1), 0, 0
-        found = []
-        while (
-            slot <= self.top_vote
-            and commands < MESSAGE_COMMANDS_MAX
-            and size_bytes < MESSAGE_BYTES_MAX
-        ):
-            vote = self.votes.get(slot)
-            if vote is not None:
+        found, end = self.votes_for_message(max(m.slot, self.compacted + 1), self.top_vote)
+        rest = end if end <= self.top_vote else 0
+        promise = Promise(m.ballot, m.slot, found, rest, self.compacted, self.born, self.reborn)
+        self.send(source, promise)
+
+    def votes_for_message(self, slot: int, last: int) -> tuple[tuple[tuple[int, Vote], ...], int]:
+        """Return the votes from `slot` to `last` that fit in a message, and the slot after them."""
+        found, commands, size_bytes = [], 0, 0
+        while slot <= last and commands < MESSAGE_COMMANDS_MAX and size_bytes < MESSAGE_BYTES_MAX:
+            if (vote := self.votes.get(slot)) is not None:
                 found.append((slot, vote))
                 commands += 1 + len(vote.value)
-                size_bytes += sum([command.weight for command in vote.value])
+                size_bytes += weight_of(vote.value)
             slot += 1
-        rest = slot if slot <= self.top_vote else 0
-        self.send(
-            source,
-            Promise(
-                m.ballot, m.slot, tuple(found), rest, self.compacted, self.born, self.reborn
-            ),
-        )  # fmt: skip
+        return tuple(found), slot
 
     @on(Promise, paper="PMS 2.2 2(a)")
     def handle_promise(self, source: str, m: Promise) -> None:
@@ -743,9 +732,6 @@ class Replica(
         """
         return max(self.last_inherited, self.committed)
 
-    def executed_index(self) -> int:
-        return self.committed
-
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         return self.quorums.is_phase2(replicas)
 
@@ -766,25 +752,14 @@ class Replica(
         """Send the values of executed slots, or offer a snapshot if they are compacted."""
         if self.is_congested(source, CATCH_UP):
             return
-        slot, commands, size_bytes = m.slot, 0, 0
-        if slot <= self.compacted:
+        if m.slot <= self.compacted:
             self.offer_snapshot(source)
             return
-        values = []
-        while (
-            slot <= self.committed
-            and commands < MESSAGE_COMMANDS_MAX
-            and size_bytes < MESSAGE_BYTES_MAX
-        ):
-            # The vote in an executed slot is for the executed value: `handle_learn` overwrites
-            # votes, and `record_vote` never overwrites an executed slot.
-            value = self.votes[slot].value
-            values.append(value)
-            commands += 1 + len(value)
-            size_bytes += sum([command.weight for command in value])
-            slot += 1
-        if values:
-            self.send(source, Learn(m.slot, tuple(values), self.committed))
+        _, end = self.votes_for_message(m.slot, self.committed)
+        # The vote in an executed slot is for the executed value: `handle_learn` overwrites
+        # votes, and `record_vote` never overwrites an executed slot.
+        if values := tuple([self.votes[slot].value for slot in range(m.slot, end)]):
+            self.send(source, Learn(m.slot, values, self.committed))
 
     @on(Learn, paper="PMS 2.3")
     def handle_learn(self, source: str, m: Learn) -> None:
@@ -824,9 +799,6 @@ class Replica(
 
     def executed_mark(self) -> Mark | None:
         return self.committed, ""
-
-    def round_trip_max_s(self) -> float:
-        return self.params.election_timeout_s[0]
 
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return self.phase == FOLLOWING and mark[0] > self.committed

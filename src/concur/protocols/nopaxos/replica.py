@@ -30,6 +30,7 @@ from concur.node import invariant, on, seconds
 from concur.parts.client import Overloaded
 from concur.parts.incarnations import Incarnations
 from concur.parts.ordered import EndSession, Receiver, Stamped
+from concur.parts.paging import take_within
 from concur.parts.transfer import Snapshots
 from concur.protocols.nopaxos.messages import (
     GapCommit,
@@ -183,20 +184,9 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         self.reply(self.log.last_index, m, self.execute(m.command) if self.leads() else None)
 
     def reply(self, slot: int, m: Stamped, result: bytes | None = None) -> None:
-        command = m.command
         if m.client:
-            self.send(
-                m.client,
-                RequestReply(
-                    command.session,
-                    command.seq,
-                    self.view,
-                    slot,
-                    result,
-                    self.born,
-                    self.reborn,
-                ),
-            )
+            reply = RequestReply(*m.command.id, self.view, slot, result, self.born, self.reborn)
+            self.send(m.client, reply)
 
     def refuse(self, m: Stamped) -> None:
         self.observe("overloaded")
@@ -282,12 +272,7 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
         if same and source == self.leader_of(self.view):
             buffered = [message for message, _ in self.early.held.values()]
             found += tuple(sorted(buffered, key=attrgetter("place", "number")))
-        size = 0
-        for at, entry in enumerate(found):
-            size += entry.command.weight
-            if at == ENTRIES_MAX or (at and size > MESSAGE_BYTES_MAX):
-                found = found[:at]
-                break
+        found = take_within(MESSAGE_BYTES_MAX, found[:ENTRIES_MAX], attrgetter("command.weight"))
         if found:
             self.send(source, SlotLookupReply(self.view, m.after, found, self.synced))
 
@@ -374,9 +359,8 @@ class Replica(Snapshots["NOPaxos"], Receiver["NOPaxos"], Incarnations["NOPaxos"]
             if self.log.since(before, len(rest)) == rest:
                 self.send(source, GapCommitReply(m.view, m.slot))
             else:
-                self.expect_slots_to(
-                    before + len(rest)
-                )  # Fetch the preceding slots first. The leader will resend.
+                # Fetch the preceding slots first. The leader will resend.
+                self.expect_slots_to(before + len(rest))
 
     def put_no_ops(self, no_ops: tuple[Stamped, ...]) -> None:
         """Put `no_ops` in the log, replacing any messages with the same numbers.

@@ -2,13 +2,11 @@
 
 from typing import TYPE_CHECKING
 
-import msgspec
 from msgspec.structs import replace
 
 from concur.effects import Definite, Indefinite, Invoke, Ok, Outcome, Timer
-from concur.messages import encode
-from concur.node import Node, invariant, on, seconds
-from concur.parts.admission import admit, result_after, set_retry_timer
+from concur.node import Node, invariant, on
+from concur.parts.admission import KeyOperation, admit, result_after, set_retry_timer
 from concur.parts.client import DEADLINE_PASSED
 from concur.protocols.pegasus.messages import (
     Access,
@@ -28,14 +26,9 @@ if TYPE_CHECKING:
     from concur.protocols.pegasus import Pegasus  # noqa: F401
 
 
-class Operation(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class Operation(KeyOperation, frozen=True):
     """An `Invoke` that has not completed. A write cannot take effect until it has a `version`."""
 
-    op: int
-    body: bytes
-    key: bytes
-    read: bool
-    until_ns: int
     version: Version | None = None
 
 
@@ -50,11 +43,8 @@ class Client(Node["Pegasus"]):
         """Start operation `op`, unless its command `body` cannot be served."""
         if not admit(self, op, body, full=len(self.operations) >= IN_FLIGHT_MAX):
             return
-        command = self.machine.recall(body)
         self.last_request += 1
-        key, read = encode(self.machine.key(command)), self.machine.read_only(command)
-        operation = Operation(op, body, key, read, self.uptime + seconds(self.params.deadline_s))
-        self.attempt((self.incarnation, self.last_request), operation)
+        self.attempt((self.incarnation, self.last_request), Operation.of(self, op, body))
 
     def attempt(self, request: RequestId, operation: Operation) -> None:
         self.operations = self.operations.put(request, operation)

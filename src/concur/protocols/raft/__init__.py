@@ -116,7 +116,7 @@ from concur.base import Circumstances, Role, Tags
 from concur.effects import PeerDown, Synced
 from concur.exercises import UNSYNCED_WRITE, Exercise, standard_exercises
 from concur.parts import parameters as shared
-from concur.parts.client import Client, asymmetric_replicas
+from concur.parts.client import ReadModeClient, asymmetric_replicas
 from concur.parts.membership import OPERATOR
 from concur.parts.parameters import amount, choice, setting
 from concur.parts.roles import RoleProtocol
@@ -130,13 +130,10 @@ from concur.status import Cell
 __all__ = ["Raft"]
 
 
-class RaftClient(Client["Raft"]):
+class RaftClient(ReadModeClient["Raft"]):
     """The shared client. Reads bypass the log unless `reads` is "log"."""
 
     opts_in_ = (PeerDown,)
-
-    def reads_bypass_log(self) -> bool:
-        return self.params.reads != "log"
 
 
 class Raft(RoleProtocol):

@@ -1,6 +1,8 @@
 """Pure functions over a Raft log: finding where two logs may match, and applying size limits."""
 
 from concur.logs import Log, Mark
+from concur.messages import weight_of
+from concur.parts.paging import take_within
 from concur.protocols.raft.messages import Entry
 
 EMPTY_MAX = 1024
@@ -33,13 +35,8 @@ def last_not_above(log: Log[Entry], index: int, term: int) -> int:
 def entries_after(log: Log[Entry], index: int, entries_max: int) -> tuple[Entry, ...]:
     """Return the entries after `index` that fit in one message: at least one, if any exist."""
     found = log.since(index, entries_max)
-    size = commands = 0
-    for at, entry in enumerate(found):
-        commands += 1 + len(entry.commands)
-        size += sum([command.weight for command in entry.commands])
-        if at and (commands > MESSAGE_COMMANDS_MAX or size > MESSAGE_BYTES_MAX):
-            return found[:at]
-    return found
+    found = take_within(MESSAGE_COMMANDS_MAX, found, lambda entry: 1 + len(entry.commands))
+    return take_within(MESSAGE_BYTES_MAX, found, lambda entry: weight_of(entry.commands))
 
 
 def fit(entries: tuple[Entry, ...], room: int) -> tuple[Entry, ...]:

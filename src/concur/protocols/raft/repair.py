@@ -5,6 +5,8 @@ from functools import lru_cache
 import msgspec
 
 from concur.logs import Log
+from concur.messages import weight_of
+from concur.parts.paging import take_within
 from concur.protocols.raft.configuration import Configuration, Name, server_of
 from concur.protocols.raft.log import MESSAGE_BYTES_MAX
 from concur.protocols.raft.messages import Entry
@@ -46,12 +48,6 @@ def intact_copies(
     log: Log[Entry], wanted: tuple[tuple[int, int], ...]
 ) -> tuple[tuple[int, Entry], ...]:
     """Return the intact entries with the `wanted` indices and terms, as many as fit a message."""
-    found: list[tuple[int, Entry]] = []
-    size = 0
-    for index, term in wanted:
-        if index in log and (entry := log[index]).term == term and entry.commands:
-            size += sum([command.weight for command in entry.commands])
-            if found and size > MESSAGE_BYTES_MAX:
-                break
-            found.append((index, entry))
-    return tuple(found)
+    held = (index for index, term in wanted if index in log and log[index].term == term)
+    intact = ((index, log[index]) for index in held if log[index].commands)
+    return take_within(MESSAGE_BYTES_MAX, intact, lambda copy: weight_of(copy[1].commands))

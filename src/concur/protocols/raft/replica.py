@@ -24,7 +24,6 @@ from concur.features import QUOTAS
 from concur.logs import Base, Leadership, Log, Mark
 from concur.messages import Command, Count, decode, encode, size
 from concur.node import durable, invariant, on, seconds
-from concur.parts.client import NotLeader
 from concur.parts.execution import SlicedExecution
 from concur.parts.leader_liveness import AnnounceCommit, LeaderLiveness
 from concur.parts.leases import Leases
@@ -338,8 +337,7 @@ class Replica(
         commit.
         """
         for index, clients in self.waiting_clients.items():
-            for client, command in zip(clients, self.log[index].commands, strict=True):
-                self.send(client, NotLeader(command.session, command.seq, self.leader))
+            self.redirect_batch(clients, self.log[index].commands, self.leader)
         self.waiting_clients = Map()
         self.redirect_queued()
         self.reject_reads()
@@ -1099,9 +1097,6 @@ class Replica(
         """
         return max(self.term_start, self.committed)
 
-    def executed_index(self) -> int:
-        return self.committed
-
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         # The first element is this server's address, but quorums count names.
         return self.configuration.quorums.is_phase1((self.name, *replicas[1:]))
@@ -1165,9 +1160,6 @@ class Replica(
             self.follow_leader(source, m.term)
         if m.index > self.committed:
             self.fetch_snapshot(source)
-
-    def round_trip_max_s(self) -> float:
-        return self.params.election_timeout_s[0]
 
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return self.role != LEADER and mark[0] > self.committed and mark[0] >= self.log.base.index

@@ -126,7 +126,7 @@ name any are rejected.
 from concur.base import Circumstances, Role, Tags
 from concur.exercises import Exercise, standard_exercises
 from concur.parts import parameters as shared
-from concur.parts.client import Client
+from concur.parts.client import ReadModeClient
 from concur.parts.membership import OPERATOR
 from concur.parts.parameters import choice
 from concur.protocols.viewstamped_replication.audit import audit
@@ -136,11 +136,8 @@ from concur.protocols.viewstamped_replication.replica import Replica, ReplicaOnD
 __all__ = ["ViewstampedReplication", "ViewstampedReplicationOnDisk"]
 
 
-class ViewstampedClient(Client["ViewstampedReplication"]):
+class ViewstampedClient(ReadModeClient["ViewstampedReplication"]):
     """The shared client, whose reads bypass the log unless `reads` is "log"."""
-
-    def reads_bypass_log(self) -> bool:
-        return self.params.reads == "quorum"
 
 
 class ViewstampedReplication(shared.HeartbeatProtocol):

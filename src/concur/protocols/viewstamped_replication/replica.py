@@ -18,7 +18,6 @@ from concur.errors import BadInput
 from concur.logs import Base, Leadership, Log, Mark
 from concur.messages import Command, Message, decode, encode
 from concur.node import Node, durable, invariant, on, seconds
-from concur.parts.client import NotLeader
 from concur.parts.execution import SlicedExecution
 from concur.parts.incarnations import Incarnations
 from concur.parts.leader_liveness import LeaderLiveness
@@ -475,9 +474,6 @@ class BaseReplica(
         """
         return max(self.start, self.committed)
 
-    def executed_index(self) -> int:
-        return self.committed
-
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         return self.is_quorum(replicas)
 
@@ -544,8 +540,7 @@ class BaseReplica(
         self.stop_heartbeats()
         self.leader = ""
         for index, clients in self.waiting.items():
-            for client, command in zip(clients, self.log[index].commands, strict=True):
-                self.send(client, NotLeader(command.session, command.seq, ""))
+            self.redirect_batch(clients, self.log[index].commands, "")
         self.acks, self.waiting = Map(), Map()
         self.redirect_clients()
 
@@ -987,9 +982,6 @@ class BaseReplica(
         # A snapshot must record the configuration of the epoch in which its state was executed.
         behind = self.awaits_disk or self.committed < self.configuration.start
         return None if behind else (self.committed, "")
-
-    def round_trip_max_s(self) -> float:
-        return self.params.election_timeout_s[0]
 
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return mark[0] > self.committed and not self.leads()

@@ -8,6 +8,7 @@ import msgspec
 
 from concur.effects import Snapshot
 from concur.logs import Log
+from concur.parts.paging import take_within
 from concur.protocols.viewstamped_replication.messages import Configuration, Entry, weight
 from concur.values import Map
 
@@ -58,13 +59,8 @@ class Transfer(msgspec.Struct, frozen=True, array_like=True):
 def entries_for_message(log: Log[Entry], after: int, last: int) -> tuple[Entry, ...]:
     """Return the entries after `after` and up to `last`, or as many as fit into one message."""
     found = log.since(after, min(last - after, MESSAGE_COMMANDS_MAX))
-    size = commands = 0
-    for at, entry in enumerate(found):
-        commands += 1 + len(entry.commands)
-        size += weight(entry)
-        if at and (commands > MESSAGE_COMMANDS_MAX or size > MESSAGE_BYTES_MAX):
-            return found[:at]
-    return found
+    found = take_within(MESSAGE_COMMANDS_MAX, found, lambda entry: 1 + len(entry.commands))
+    return take_within(MESSAGE_BYTES_MAX, found, weight)
 
 
 def configuration_in(snapshot: Snapshot) -> Configuration:

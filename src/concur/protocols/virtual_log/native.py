@@ -28,6 +28,7 @@ from concur.parts import parameters as shared
 from concur.parts.batching import BATCH_BYTES_MAX
 from concur.parts.execution import SlicedExecution
 from concur.parts.leader_liveness import LeaderLiveness
+from concur.parts.paging import take_until
 from concur.parts.recovery import StoredLog, stored_after
 from concur.parts.reorder import ReorderBuffer
 from concur.parts.transfer import FetchSnapshot, SnapshotChunk
@@ -270,9 +271,6 @@ class LogServer(Loglet, SlicedExecution[NativeLoglet], LeaderLiveness[NativeLogl
     def read_index(self) -> int:
         return self.committed
 
-    def executed_index(self) -> int:
-        return self.committed
-
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         return len(replicas) >= self.majority
 
@@ -347,12 +345,8 @@ class LogServer(Loglet, SlicedExecution[NativeLoglet], LeaderLiveness[NativeLogl
         if m.after < log.base.index:
             self.offer_snapshot(source)
         elif m.after < log.last_index:
-            commands, size_bytes = log.since(m.after, READ_COMMANDS_MAX), 0
-            for count, command in enumerate(commands):
-                if size_bytes >= BATCH_BYTES_MAX:
-                    commands = commands[:count]
-                    break
-                size_bytes += command.weight
+            commands = log.since(m.after, READ_COMMANDS_MAX)
+            commands = take_until(BATCH_BYTES_MAX, commands, lambda command: command.weight)
             self.send(source, Entries(m.after, commands, self.committed, log.last_index))
 
     @on(Entries, paper="4.2.1 repair")
@@ -380,9 +374,6 @@ class LogServer(Loglet, SlicedExecution[NativeLoglet], LeaderLiveness[NativeLogl
 
     def executed_mark(self) -> Mark | None:
         return self.committed, ""
-
-    def round_trip_max_s(self) -> float:
-        return float(self.params.election_timeout_s[0])
 
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return mark[0] > self.committed and not self.sequencing

@@ -8,6 +8,7 @@ from functools import lru_cache
 
 from concur.logs import Log
 from concur.messages import digest, encode
+from concur.numerics import nth_combination
 from concur.protocols.xpaxos.messages import Batch, Certificate, ViewChange
 
 STATE_LOSS, FORK, CORRUPTION = "state loss", "fork", "corruption"
@@ -19,23 +20,7 @@ def group_of(members: tuple[str, ...], view: int) -> tuple[str, ...]:
 
     Views rotate through all sets of t+1 members, in lexicographic order.
     """
-    size = len(members) // 2 + 1
-    number, group = view % _choose(len(members), size), list[str]()
-    for at, member in enumerate(members):
-        if len(group) < size:
-            with_member = _choose(len(members) - at - 1, size - len(group) - 1)
-            if number < with_member:
-                group.append(member)
-            else:
-                number -= with_member
-    return tuple(group)
-
-
-def _choose(n: int, k: int) -> int:
-    ways = 1
-    for i in range(k):
-        ways = ways * (n - i) // (i + 1)
-    return ways
+    return nth_combination(members, len(members) // 2 + 1, view)
 
 
 def genesis(members: tuple[str, ...]) -> Certificate:

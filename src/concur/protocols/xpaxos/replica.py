@@ -166,8 +166,7 @@ class Replica(Batching["XPaxos"], Snapshots["XPaxos"], Signing["XPaxos"]):
         command = m.command
         if m.again and self.is_active and self.own_logged >= 0:
             self.watch(source, command)
-        session = self.sessions.table.get(command.session)
-        results = dict(session.results) if session else {}
+        results = self.sessions.results_of(command.session)
         if command.seq not in results:
             super().admit(source, m)
         elif self.is_active and self.own_logged >= 0:

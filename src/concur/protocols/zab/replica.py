@@ -16,10 +16,10 @@ from concur.logs import Base, Leadership, Log, Mark
 from concur.messages import Command
 from concur.node import durable, invariant, on, seconds
 from concur.parts.batching import PIPELINE_BYTES_MAX
-from concur.parts.client import NotLeader
 from concur.parts.execution import SlicedExecution
 from concur.parts.incarnations import Incarnations
 from concur.parts.membership import ClaimLeadership
+from concur.parts.paging import take_until
 from concur.parts.recovery import Recoverable, StoredLog, stored_after
 from concur.parts.rejoin import UNBORN, has_lost_state
 from concur.parts.resend import resend_wait_ns
@@ -149,8 +149,7 @@ class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"], Rec
             self.stop_heartbeats()
         self.phase, self.leader = phase, leader
         for index, clients in self.clients.items():
-            for client, command in zip(clients, self.log[index].commands, strict=True):
-                self.send(client, NotLeader(command.session, command.seq, leader))
+            self.redirect_batch(clients, self.log[index].commands, leader)
         self.redirect_queued()
         self.reject_reads()
         self.supporters, self.early, self.early_bytes, self.missing = Map(), Map(), 0, 0
@@ -346,13 +345,11 @@ class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"], Rec
             self.observe("sync_snapshot", follower)
             self.offer_snapshot(follower)
             return
-        after = end = indices[common - 1]
-        size_bytes = 0
-        while end < log.last_index and size_bytes < PART_BYTES_MAX:
-            end += 1
-            size_bytes += log[end].weight
+        after = indices[common - 1]
+        rest = (log[at] for at in range(after + 1, log.last_index + 1))
+        transactions = take_until(PART_BYTES_MAX, rest, lambda each: each.weight)
         part = NewLeader(
-            self.current_epoch, (self.epoch_at(after), after), log.since(after, end - after),
+            self.current_epoch, (self.epoch_at(after), after), transactions,
             self.initial_index, log.last_index, self.committed, m.born, self.reborn,
         )  # fmt: skip
         self.send(follower, part)
@@ -574,9 +571,6 @@ class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"], Rec
         """
         return self.committed
 
-    def executed_index(self) -> int:
-        return self.committed
-
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         return len(replicas) >= self.majority
 
@@ -588,9 +582,6 @@ class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"], Rec
 
     def executed_mark(self) -> Mark | None:
         return None if self.installing else (self.committed, str(self.epoch_at(self.committed)))
-
-    def round_trip_max_s(self) -> float:
-        return self.params.election_timeout_s[0]
 
     def check_snapshot(self, snapshot: Snapshot) -> None:
         if snapshot.members != self.config.members:
