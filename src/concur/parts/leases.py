@@ -13,7 +13,8 @@ The protocol decides what a hold forbids, and argues that this is safe.
 from operator import itemgetter
 
 from concur.node import durable
-from concur.parts.reads import B, QuorumReads
+from concur.parts.parameters import B
+from concur.parts.reads import QuorumReads
 from concur.values import Map
 
 

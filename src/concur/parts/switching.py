@@ -14,7 +14,8 @@ from concur.effects import Definite
 from concur.errors import BadInput
 from concur.messages import Message, decode
 from concur.node import on, seconds
-from concur.parts.membership import OPERATOR, L, Operator, Order, order_body
+from concur.parts.membership import OPERATOR, Operator, Order, order_body
+from concur.parts.parameters import L
 
 SPECIFICATION_CHARS_MAX = 1000
 

@@ -40,7 +40,7 @@ does, with a view change. A sequencer skips a flush if it has stamped a message 
 and after a long idle period it stops flushing until the leader asks.
 """
 
-from typing import cast
+from typing import Any, ClassVar, cast
 
 import msgspec
 
@@ -50,7 +50,7 @@ from concur.errors import BadInput
 from concur.exercises import Exercise, standard_exercises
 from concur.logs import Mark
 from concur.messages import Message
-from concur.node import on, seconds
+from concur.node import Node, on, seconds
 from concur.parts.ordered import EARLY_MAX, EndHost, EndSession, Sequencer, Session, Stamped, no_op
 from concur.parts.parameters import amount, duration
 from concur.protocols.nopaxos import NOPaxos
@@ -469,9 +469,9 @@ class Hydra(NOPaxos):
         0.1, "time after which a sequencer that blocks delivery is excluded"
     )
 
-    replica = HydraReplica
-    client = HydraClient
-    end_host = ClockedEndHost
+    replica: ClassVar[type[Node["NOPaxos"]]] = HydraReplica
+    client: ClassVar[type[NOPaxosClient]] = HydraClient
+    end_host: ClassVar[type[EndHost[Any]]] = ClockedEndHost
 
     def exercises(self) -> tuple[Exercise, ...]:
         return standard_exercises(self.tags, timeouts="flush=2", failover="flush=2,leader=1")

@@ -27,13 +27,14 @@ found, and its text was not available, so **no rule here was checked against a p
 design follows summaries of the paper, and NOPaxos wherever they leave something open.
 """
 
-from typing import ClassVar
+from collections.abc import Mapping
+from typing import Any, ClassVar
 
 import msgspec
 
 from concur.base import Role
 from concur.effects import Timer
-from concur.node import invariant, on, seconds
+from concur.node import Node, invariant, on, seconds
 from concur.parts.client import Overloaded, Reply, Request
 from concur.parts.ordered import EndHost, Sequencer, Stamped
 from concur.parts.parameters import amount, duration
@@ -171,7 +172,7 @@ class MRTOM(NOPaxos):
     tags = msgspec.structs.replace(NOPaxos.tags, needs=("sequencer", "programmable_switch"))
 
     # A process that forgets a message before the replies arrive makes its client time out.
-    cluster_defaults = {
+    cluster_defaults: ClassVar[Mapping[str, Any]] = {
         "sequencer": "process",
         "again_s": 0.02,
         "drop_after_s": 0.08,
@@ -185,9 +186,9 @@ class MRTOM(NOPaxos):
     kept_max: int = amount(4096, "most messages that the switch keeps; it only orders the rest")
     kept_bytes_max: int = amount(1400, "largest command that the switch keeps (one packet)")
 
-    replica = MRTOMReplica
+    replica: ClassVar[type[Node["NOPaxos"]]] = MRTOMReplica
     switch: ClassVar[type[Switch]] = Switch
-    end_host = SwitchEndHost
+    end_host: ClassVar[type[EndHost[Any]]] = SwitchEndHost
 
     def roles(self) -> tuple[Role, ...]:
         replica, _, client = super().roles()

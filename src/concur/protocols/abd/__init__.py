@@ -64,10 +64,11 @@ local reads can therefore stay stale. A deleted key keeps its tag forever.
 A replica queues nothing, and keeps nothing about a client.
 """
 
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from concur.base import Circumstances, Protocol, Tags
 from concur.exercises import Exercise, standard_exercises
+from concur.node import Node
 from concur.parts.parameters import (
     DEADLINE_S,
     RESEND_S,
@@ -141,8 +142,8 @@ class ABD(Protocol):
     )
 
     # Mutants replace one of these and nothing else.
-    replica = Replica
-    client = Client
+    replica: ClassVar[type[Node[Any]]] = Replica
+    client: ClassVar[type[Node[Any]]] = Client
 
     def exercises(self) -> tuple[Exercise, ...]:
         return standard_exercises(

@@ -61,11 +61,12 @@ The number of voters is the operator's. Learning starts afresh when the nodes to
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Self
+from typing import Any, ClassVar, Self
 
 from msgspec.structs import replace
 
 from concur.errors import BadInput
+from concur.node import Node
 from concur.parts.parameters import amount, duration, setting
 from concur.protocols.adaptive_log.epochs import OBJECTIVES
 from concur.protocols.adaptive_log.measuring import MeasuringClient
@@ -154,8 +155,8 @@ class AdaptiveLog(VirtualLog):
         test_values=(False, False, True),
     )
 
-    replica = AdaptiveReplica
-    client = MeasuringClient
+    replica: ClassVar[type[Node[VirtualLog]]] = AdaptiveReplica
+    client: ClassVar[type[Node[Any]]] = MeasuringClient
 
     @property
     def moves_members(self) -> bool:

@@ -86,6 +86,7 @@ from msgspec.structs import replace
 
 from concur.base import Circumstances, Role, Tags
 from concur.exercises import Exercise, standard_exercises
+from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.parameters import amount, choice, duration
 from concur.protocols.chain_replication.audit import audit
@@ -154,8 +155,8 @@ class ChainReplication(shared.BatchedProtocol):
     lag_max: int = shared.LAG_MAX
 
     # CRAQ and the mutants replace these.
-    replica = Replica
-    client = ChainClient
+    replica: ClassVar[type[Node["ChainReplication"]]] = Replica
+    client: ClassVar[type[Node["ChainReplication"]]] = ChainClient
 
     def length(self, replicas: int) -> int:
         """Return the number of members of a complete chain, in a cluster of `replicas`."""

@@ -154,9 +154,9 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
     log_entries_max: int = shared.cluster_wide("log_entries_max")
 
     # Mutants replace one of these and nothing else.
-    replica = Replica
+    replica: ClassVar[type[Node["CompartmentalizedPaxos"]]] = Replica
     leader: ClassVar[type[Node["CompartmentalizedPaxos"]]] = Leader
-    client = GridClient
+    client: ClassVar[type[Node["CompartmentalizedPaxos"]]] = GridClient
 
     def exercises(self) -> tuple[Exercise, ...]:
         return standard_exercises(

@@ -177,8 +177,8 @@ class Dynamo(Protocol):
     w_min: int = amount(2, "the lowest w that an elastic ring allows", scope="cluster")
 
     # Mutants replace one of these and nothing else.
-    replica = Replica
-    client = Client
+    replica: ClassVar[type[Node[Any]]] = Replica
+    client: ClassVar[type[Node[Any]]] = Client
     elastic_replica: ClassVar[type[Node[Any]]] = ElasticReplica
     elastic_client: ClassVar[type[Node[Any]]] = ElasticClient
 

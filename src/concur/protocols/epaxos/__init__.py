@@ -72,9 +72,11 @@ key. `snapshot_every` is therefore a minimum: with many commands in flight, snap
 """
 
 from collections.abc import Mapping
+from typing import ClassVar
 
 from concur.base import Tags
 from concur.exercises import CONFLICT, Exercise, standard_exercises
+from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.parameters import amount, duration
 from concur.parts.routing import RoutedProtocol
@@ -128,8 +130,8 @@ class EPaxos(RoutedProtocol, shared.HeartbeatProtocol):
     log_entries_max: int = amount(100_000, "uncompacted instances at which a coordinator pauses")
 
     # Mutants replace one of these and nothing else.
-    replica = RoutedReplica
-    client = RoutedEPaxosClient
+    replica: ClassVar[type[Node["EPaxos"]]] = RoutedReplica
+    client: ClassVar[type[Node["EPaxos"]]] = RoutedEPaxosClient
 
     def fast_tolerance(self, replicas: int) -> int:
         """Return how many of `replicas` can be down while the fast path remains available."""

@@ -64,9 +64,10 @@ are in flight, and only the coordinator queues commands. A single replica uses o
 """
 
 from collections.abc import Mapping
-from typing import Self
+from typing import Any, ClassVar, Self
 
 from concur.exercises import CONFLICT, Exercise, standard_exercises
+from concur.node import Node
 from concur.parts.parameters import amount
 from concur.protocols.fast_paxos.client import FastClient
 from concur.protocols.fast_paxos.promises import promises
@@ -112,8 +113,8 @@ class FastPaxos(MultiPaxos):
         2, "collisions that a command may lose before rounds turn classic", at_least=0
     )
 
-    replica = FastReplica
-    client = FastClient
+    replica: ClassVar[type[Node[MultiPaxos]]] = FastReplica
+    client: ClassVar[type[Node[Any]]] = FastClient
     promises = staticmethod(promises)
 
     def fast_quorum(self, replicas: int) -> int:

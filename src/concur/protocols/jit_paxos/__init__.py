@@ -96,10 +96,11 @@ are those of Viewstamped Replication.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, ClassVar
 
 from concur.base import Circumstances, Protocol, Role, Tags
 from concur.exercises import CONFLICT, Exercise, standard_exercises
+from concur.node import Node
 from concur.parts.parameters import amount, duration
 from concur.protocols.jit_paxos.client import JITClient
 from concur.protocols.jit_paxos.replica import Replica
@@ -137,7 +138,7 @@ class JITPaxos(ViewstampedReplication):
     write_cost = ("1", "N+1")
     situations = ("guessed_wrong", "guesses_kept", "agreed_after_repair", "came_late")
     tags = Tags(leader=True, needs=("synchronized_clock",))
-    cluster_defaults = {"patience_min_s": 0.02}
+    cluster_defaults: ClassVar[Mapping[str, Any]] = {"patience_min_s": 0.02}
 
     sync_s: float = duration(
         0.001, "delay until the primary announces the end of its log", test_values=(0.0002, 0.005)
@@ -151,8 +152,8 @@ class JITPaxos(ViewstampedReplication):
     patience_min_s: float = duration(0.0, "a client's shortest fast-path timeout", at_least=0)
     guesses_max: int = amount(4096, "maximum unconfirmed commands at a replica")
     # Mutants replace only these two classes.
-    replica = Replica
-    client = JITClient
+    replica: ClassVar[type[Node[ViewstampedReplication]]] = Replica
+    client: ClassVar[type[JITClient]] = JITClient
 
     def problems(self, replicas: int) -> Iterable[str]:
         if replicas > MEMBERS_MAX:

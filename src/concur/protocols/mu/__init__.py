@@ -87,6 +87,7 @@ from typing import ClassVar
 
 from concur.base import Role, Tags, client_role
 from concur.exercises import Exercise, standard_exercises
+from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import ReadModeClient
 from concur.parts.memory import Memory
@@ -154,7 +155,7 @@ class Mu(shared.BatchedProtocol):
     )
 
     # Mutants replace these node classes.
-    replica = Replica
+    replica: ClassVar[type[Node["Mu"]]] = Replica
     memory: ClassVar[type[Memory]] = LogMemory
 
     def problems(self, replicas: int) -> Iterable[str]:

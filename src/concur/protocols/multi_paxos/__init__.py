@@ -64,12 +64,13 @@ deadline reports an indefinite outcome.
 """
 
 from collections.abc import Collection, Iterable
-from typing import ClassVar, Self
+from typing import Any, ClassVar, Self
 
 from concur.base import Circumstances, Role, Tags
 from concur.effects import PeerDown, Synced
 from concur.errors import BadInput
 from concur.exercises import UNSYNCED_WRITE, Exercise, standard_exercises
+from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import ReadModeClient, asymmetric_replicas
 from concur.parts.parameters import amount, choice
@@ -141,9 +142,9 @@ class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
     log_entries_max: int = shared.LOG_ENTRIES_MAX
 
     # Mutants replace the replica and nothing else.
-    replica = Replica
-    client = MultiPaxosClient
-    role_replica = PaxosRoleReplica
+    replica: ClassVar[type[Node["MultiPaxos"]]] = Replica
+    client: ClassVar[type[Node[Any]]] = MultiPaxosClient
+    role_replica: ClassVar[type[Node["MultiPaxos"]]] = PaxosRoleReplica
 
     def quorums(self, members: Collection[str]) -> QuorumSystem:
         """Return the quorum system over `members`, the ids of the replicas.

@@ -74,7 +74,7 @@ to the rest. Membership is fixed. Nothing is stored on disk: if more replicas lo
 once than a quorum can spare, committed commands are lost and the group stops responding.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar
 
 from concur.base import Circumstances, Role, Tags
@@ -117,7 +117,7 @@ class NOPaxos(LogProtocol):
     )
     tags = Tags(leader=True, durable=False, recovers_wiped=True, needs=("sequencer",))
 
-    cluster_defaults = {"sequencer": "process", "drop_after_s": 0.01}
+    cluster_defaults: ClassVar[Mapping[str, Any]] = {"sequencer": "process", "drop_after_s": 0.01}
 
     retry_s = 0.1
     sequencer: str = choice(
@@ -142,7 +142,7 @@ class NOPaxos(LogProtocol):
     log_entries_max: int = amount(100_000, "most slots in a log; a full log accepts no commands")
 
     # Variants and mutants replace these node classes.
-    replica = Replica
+    replica: ClassVar[type[Node["NOPaxos"]]] = Replica
     client: ClassVar[type[NOPaxosClient]] = NOPaxosClient
     end_host: ClassVar[type[EndHost[Any]]] = EndHost
 

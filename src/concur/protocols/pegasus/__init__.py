@@ -64,7 +64,7 @@ github.com/NUS-Systems-Lab/pegasus at 3caafed. The paper's text was not availabl
 | `deadline_s` | one operation | a numbered write is indefinite; anything else fails definitely |
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar, Self
 
 from concur.base import Protocol, Role, Tags
@@ -127,7 +127,7 @@ class Pegasus(Protocol):
     )
     audit = staticmethod(audit)
     serves = ABD.serves
-    cluster_defaults = {"directory": "process"}
+    cluster_defaults: ClassVar[Mapping[str, Any]] = {"directory": "process"}
 
     hot_keys_max: int = amount(
         64,
@@ -158,9 +158,9 @@ class Pegasus(Protocol):
     resend_s: float = duration(0.1, "a recovering directory asks again after this long")
 
     # Mutants replace one of these and nothing else.
-    replica = Server
+    replica: ClassVar[type[Node[Any]]] = Server
     switch: ClassVar[type[Node[Any]]] = Directory
-    client = Client
+    client: ClassVar[type[Node[Any]]] = Client
 
     def problems(self, replicas: int) -> Iterable[str]:
         if self.hot_keys_max and self.promote_after >= 2 * self.window:

@@ -57,9 +57,11 @@ relays, and groups follow the order of the replicas' ids, not their regions.
 """
 
 from collections.abc import Iterable
+from typing import ClassVar
 
 from concur.base import Circumstances
 from concur.exercises import Exercise, standard_exercises
+from concur.node import Node
 from concur.parts.parameters import amount, duration
 from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.pig_paxos.replica import PigReplica
@@ -97,7 +99,7 @@ class PigPaxos(MultiPaxos):
         test_ratios=(None, None, 0.05),
     )
 
-    replica = PigReplica
+    replica: ClassVar[type[Node[MultiPaxos]]] = PigReplica
 
     def group_count(self, replicas: int) -> int:
         """Return the number of relay groups in a cluster of `replicas`."""

@@ -111,10 +111,12 @@ A client that reaches its deadline reports an indefinite outcome.
 """
 
 from collections.abc import Iterable
+from typing import Any, ClassVar
 
 from concur.base import Circumstances, Role, Tags
 from concur.effects import PeerDown, Synced
 from concur.exercises import UNSYNCED_WRITE, Exercise, standard_exercises
+from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import ReadModeClient, asymmetric_replicas
 from concur.parts.membership import OPERATOR
@@ -192,9 +194,9 @@ class Raft(RoleProtocol):
     log_entries_max: int = shared.LOG_ENTRIES_MAX
 
     # Mutants replace the replica and nothing else.
-    replica = Replica
-    client = RaftClient
-    role_replica = RaftRoleReplica
+    replica: ClassVar[type[Node["Raft"]]] = Replica
+    client: ClassVar[type[Node[Any]]] = RaftClient
+    role_replica: ClassVar[type[Node["Raft"]]] = RaftRoleReplica
 
     def lease_params(self) -> tuple[str, ...]:
         return shared.LEASE_PARAMS if self.reads == "lease" else ()

@@ -123,8 +123,11 @@ operations, of `REORDER_BYTES_MAX` in total. Learners are not supported, and adm
 name any are rejected.
 """
 
+from typing import Any, ClassVar
+
 from concur.base import Circumstances, Role, Tags
 from concur.exercises import Exercise, standard_exercises
+from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.client import ReadModeClient
 from concur.parts.membership import OPERATOR
@@ -178,8 +181,8 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
     log_entries_max: int = shared.LOG_ENTRIES_MAX
 
     # Mutants replace only this class.
-    replica = Replica
-    client = ViewstampedClient
+    replica: ClassVar[type[Node["ViewstampedReplication"]]] = Replica
+    client: ClassVar[type[Node[Any]]] = ViewstampedClient
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Return only the clients. Replicas are not symmetric, because the order of their ids
@@ -207,4 +210,4 @@ class ViewstampedReplicationOnDisk(ViewstampedReplication):
     summary = "Viewstamped Replication with its state on disk: a restart needs no recovery."
     tags = Tags(leader=True, membership=True)
 
-    replica = ReplicaOnDisk
+    replica: ClassVar[type[Node["ViewstampedReplication"]]] = ReplicaOnDisk

@@ -64,10 +64,12 @@ that. Zab's FIFO client order does not hold in a virtual log.
 """
 
 from collections.abc import Iterable
+from typing import Any, ClassVar
 
 from concur.base import NO_INNER_ROLES, Role, Tags, parse_parameter
 from concur.errors import BadInput
 from concur.exercises import Exercise, standard_exercises
+from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.parameters import setting
 from concur.parts.switching import SPECIFICATION_CHARS_MAX, SWITCHING_OPERATOR
@@ -151,8 +153,8 @@ class VirtualLog(shared.HeartbeatProtocol):
     log_entries_max: int = shared.LOG_ENTRIES_MAX
 
     # Mutants and subclasses replace the replica and nothing else.
-    replica = Replica
-    client = VirtualLogClient
+    replica: ClassVar[type[Node["VirtualLog"]]] = Replica
+    client: ClassVar[type[Node[Any]]] = VirtualLogClient
 
     def make_loglet(self, specification: str, members: int) -> shared.HeartbeatProtocol:
         """Return the protocol of a segment, with the parameters of this one as its defaults.

@@ -65,11 +65,12 @@ beyond Crashes" (OSDI 2016).
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, ClassVar
 
 from concur.audits import Memory, of_class
 from concur.base import Tags
 from concur.exercises import Exercise, standard_exercises
+from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.signatures import LIES, SIGNATURES, CrossFaultTolerant
 from concur.protocols.xpaxos.client import XPaxosClient
@@ -116,8 +117,8 @@ class XPaxos(CrossFaultTolerant):
     log_entries_max: int = shared.cluster_wide("log_entries_max")
 
     # Mutants replace one of these and nothing else.
-    replica = Replica
-    client = XPaxosClient
+    replica: ClassVar[type[Node["XPaxos"]]] = Replica
+    client: ClassVar[type[Node["XPaxos"]]] = XPaxosClient
 
     def problems(self, replicas: int) -> Iterable[str]:
         if replicas < 3 or replicas % 2 == 0:

@@ -76,8 +76,11 @@ on.
 | `log_entries_max` | transactions in a log | no new ones until compaction |
 """
 
+from typing import Any, ClassVar
+
 from concur.base import Circumstances, Tags
 from concur.exercises import Exercise, standard_exercises
+from concur.node import Node
 from concur.parts import parameters as shared
 from concur.parts.parameters import choice
 from concur.properties import Property
@@ -125,8 +128,8 @@ class Zab(shared.HeartbeatProtocol):
     log_entries_max: int = shared.LOG_ENTRIES_MAX
 
     # Mutants replace the replica and nothing else.
-    replica = Replica
-    client = ZabClient
+    replica: ClassVar[type[Node["Zab"]]] = Replica
+    client: ClassVar[type[Node[Any]]] = ZabClient
 
     def exercises(self) -> tuple[Exercise, ...]:
         return standard_exercises(self.tags, failover="election=2")
