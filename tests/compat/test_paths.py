@@ -39,6 +39,7 @@ UNTESTED = {
     "Maelstrom.cluster:directory",  # `run` supplies these three
     "Servers.cluster:directory",
     "Result:directory",
+    "Pegasus:directory",  # "switch" or "process"
 }
 
 
