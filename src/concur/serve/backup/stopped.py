@@ -7,12 +7,15 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from concur.effects import Snapshot
 from concur.errors import BadInput
 from concur.logs import Log
 from concur.machines import Batch, Machine
 from concur.machines import machine as machine_named
 from concur.serve.backup import seed
+from concur.serve.backup.file import Backup
 from concur.serve.config import NodeConfig, read_chosen
 from concur.serve.lifecycle import cluster_id, lineage, releases
 from concur.serve.lifecycle.agreement import read_current
@@ -125,38 +128,51 @@ class Storage:
         small = (n for n in names if n == layout.NODES or (layout.is_own(n) and n.endswith("json")))
         if worn := [name for name in small if has_damaged_copy(disk.read_around_errors(name))]:
             self.facts["damaged_copies"] = worn
-        record = identities.load(disk)
-        if record is None and layout.is_set_aside(disk.directory.name):
-            raise Damaged("these files were set aside; name the node instead, and add --salvage")
-        if record is None:
-            raise Damaged(f"{identities.FILE} is missing")
-        owner = identities.Identity(
-            *(getattr(record, f) for f in identities.Identity.__struct_fields__)
-        )
-        self.started, self.owner = True, owner
-        self.facts |= {name: getattr(record, name) for name in _IDENTITY_FACTS}
-        if record.state != identities.READY:
-            raise Damaged("a wipe was interrupted")
-        book = None
+        record, book = self._read_identity(), None
         with self._noting_damage():
             if stored := books.read(disk):
                 book, self.facts["nodes"] = stored.book, stored.nodes
-        with suppress(Damaged) if self.salvage else self._noting_damage():
-            if (past := lineage.read(self.files)) and past.verdict:
-                self.facts["retired"] = past.why
-                if past.verdict == "diverged":
-                    raise Damaged(f"it has diverged: {past.why}")
-        with suppress(Damaged) if self.salvage else self._noting_damage():
-            releases.read(self.files)
+        for read in (self._read_lineage, releases.read):
+            with suppress(Damaged) if self.salvage else self._noting_damage():
+                read(self.files)
+        self._read_cluster_id(book, backup)
+        self._lay_out(book, machines)
+        fields = Fields({id: role.node for id, role in self.roles.items()})
+        self._journal = Journal(self.files, self.owner, fields, 0)
+        with self._noting_damage():
+            self._replay_journal(record)
+            self._describe_journal()
+        has_log = not self.problems
+        self.may_borrow = has_log and self._journal.is_under_repair and "retired" not in self.facts
+        self._read_snapshots()
+        if self.problems and fields.repairable:
+            self._handle_repairable(has_log)
+
+    def _read_identity(self) -> identities.Record:
+        record = identities.load(self.disk)
+        if record is None and layout.is_set_aside(self.disk.directory.name):
+            raise Damaged("these files were set aside; name the node instead, and add --salvage")
+        if record is None:
+            raise Damaged(f"{identities.FILE} is missing")
+        self.started = True
+        self.owner = msgspec.convert(record, identities.Identity, from_attributes=True)
+        self.facts |= {name: getattr(record, name) for name in _IDENTITY_FACTS}
+        if record.state != identities.READY:
+            raise Damaged("a wipe was interrupted")
+        return record
+
+    def _read_lineage(self, disk: Disk) -> None:
+        if (past := lineage.read(disk)) and past.verdict:
+            self.facts["retired"] = past.why
+            if past.verdict == "diverged":
+                raise Damaged(f"it has diverged: {past.why}")
+
+    def _read_cluster_id(self, book: books.Book | None, backup: Backup | None) -> None:
         with self._noting_damage():
             # Like `seed.obtain`, fall back on the book: the log is meaningless without its seed.
             own = cluster_id.read(self.files)
-            if (
-                own
-                and book
-                and self.files.directory != disk.directory
-                and book.id not in ("", own.id)
-            ):
+            is_set_aside = self.files.directory != self.disk.directory
+            if is_set_aside and own and book and book.id not in ("", own.id):
                 raise Damaged("it is from an earlier cluster")
             holder = own or book
             self.cluster_id = self.facts["cluster_id"] = holder.id if holder else ""
@@ -164,55 +180,61 @@ class Storage:
             self.problems.append(f"{layout.SEED} is not the backup that the cluster started from")
         elif backup is not None:
             self.seed = seed.Seed(self.cluster_id, backup)
-        self._lay_out(book, machines)
-        disk = self.files
-        kinds = {id: role.node for id, role in self.roles.items()}
-        journal = Journal(disk, owner, Fields(kinds), 0)
+
+    def _replay_journal(self, record: identities.Record) -> None:
+        """Replay the journal. Damage is noted in `lost` with `salvage`, and raises without it."""
+        journal = self._journal
         journal.incarnation = record.incarnation
+        try:
+            journal.recover(record.format, repair=bool(journal.fields.repairable))
+        except Damaged as error:
+            if not self.salvage:
+                raise
+            self.lost = self._text(error)
+            self._journal = Journal(self.files, self.owner, journal.fields, 0)
+            self._journal.salvage(record.format)
+            return
+        if journal.damage or journal.is_under_repair:
+            unrepaired = "the log has damaged entries that no peer has replaced yet"
+            self.lost = next(iter(journal.damage.values()), unrepaired)
+            if not self.salvage:
+                raise Damaged(self.lost)
+
+    def _describe_journal(self) -> None:
+        journal, directory = self._journal, self.files.directory
+        try:
+            if not self.lost:
+                lineage.vet(self.files, journal.groups)
+        except Outdated as error:
+            self.facts["retired"] = self._text(error)
+        self.image = journal.images[self.owner.node]
+        self.recovering = self.image.get(("", "recovering")) is True
+        written = [directory / name for name in journal.old] or [directory]
+        written_s = max(path.stat().st_mtime for path in written)
+        self.facts |= {
+            "last_written": f"{datetime.fromtimestamp(written_s, UTC):%Y-%m-%dT%H:%M:%SZ}",
+            "journal_segments": len(journal.old),
+            "fields": {"/".join(filter(None, k)): _brief(v) for k, v in self.image.items()},
+        }
+
+    def _read_snapshots(self) -> None:
+        disk, machine = self.files, stored_machine(self.protocol, self.machine)
         with self._noting_damage():
-            try:
-                journal.recover(record.format, repair=bool(journal.fields.repairable))
-            except Damaged as error:
-                if not self.salvage:
-                    raise
-                self.lost, journal = self._text(error), Journal(disk, owner, Fields(kinds), 0)
-                journal.salvage(record.format)
-            if not self.lost and (journal.damage or journal.is_under_repair):
-                unrepaired = "the log has damaged entries that no peer has replaced yet"
-                self.lost = next(iter(journal.damage.values()), unrepaired)
-                if not self.salvage:
-                    raise Damaged(self.lost)
-            try:
-                if not self.lost:
-                    lineage.vet(disk, journal.groups)
-            except Outdated as error:
-                self.facts["retired"] = self._text(error)
-            self.image = journal.images[owner.node]
-            self.recovering = self.image.get(("", "recovering")) is True
-            written = [disk.directory / name for name in journal.old] or [disk.directory]
-            written_s = max(path.stat().st_mtime for path in written)
-            self.facts |= {
-                "last_written": f"{datetime.fromtimestamp(written_s, UTC):%Y-%m-%dT%H:%M:%SZ}",
-                "journal_segments": len(journal.old),
-                "fields": {"/".join(filter(None, k)): _brief(v) for k, v in self.image.items()},
-            }
-        has_log = not self.problems
-        self.may_borrow = has_log and journal.is_under_repair and "retired" not in self.facts
-        with self._noting_damage():
-            snapshots.check_required(disk, snapshots.newest(disk), journal.saved)
+            snapshots.check_required(disk, snapshots.newest(disk), self._journal.saved)
         self.facts["snapshots"] = {}
         for (place, path), index in snapshots.newest(disk).items():
             with self._noting_damage():
                 name = snapshots.name_of(place, path, index)
-                snapshot = snapshots.read_snapshot(
-                    disk, name, stored_machine(self.protocol, self.machine)
-                )
+                snapshot = snapshots.read_snapshot(disk, name, machine)
                 self.facts["snapshots"][name] = disk.size(name)
-                if place == owner.node:
+                if place == self.owner.node:
                     self.snapshots[path] = snapshot
-        if self.problems and journal.fields.repairable and len(self.topology.universe) > 1:
+
+    def _handle_repairable(self, has_log: bool) -> None:
+        """Advise a repair. With `salvage`, use a readable log without its damaged snapshot."""
+        if len(self.topology.universe) > 1:
             self.facts["advice"] = "keep the storage and start the node, which asks its peers"
-        if self.problems and journal.fields.repairable and self.salvage and has_log:
+        if self.salvage and has_log:
             self.lost, self.problems, self.snapshots = self.lost or self.problems[0], [], {}
             self.may_borrow = True
 
