@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import shutil
 from unittest.mock import Mock
 
 import pytest
@@ -37,6 +38,7 @@ async def fill(cluster, tmp_path, snapshot=False):
             await client.propose(Put(key, value))
     servers = [cluster.servers[name] for name in NAMES]
     await async_until(lambda: all("d" in each.replica.machine_state for each in servers))
+    await async_until(lambda: all(len(each.lineage.marks) >= 2 for each in servers))
     for each in servers if snapshot else ():
         await take_snapshot(each)
 
@@ -223,5 +225,34 @@ def test_salvage_passes_a_damaged_entry_that_another_snapshot_covers(tmp_path):
         spoil(folder(cluster, "r1"), b"<b>")
         plan = Recovery(salvaged(folder(cluster, name), None, {}) for name in ("r1", "r3"))
         assert [*plan.survivors[plan.source].state] == [*"abcde"]
+
+    runs(main)
+
+
+def test_salvage_does_not_join_a_log_to_the_snapshot_of_a_forked_copy(tmp_path):
+    """Both copies elect a leader for the same term, so their entries have equal positions."""
+    live = tmp_path / "cluster"
+
+    async def fork(name, keys):
+        shutil.copytree(tmp_path / "origin", live)
+        async with (
+            nodes(tmp_path, replicas=1) as cluster,
+            await AsyncClient.connect(live) as client,
+        ):
+            for key in keys:
+                await client.propose(Put(key, f"<{name}>"))
+                if key == keys[1]:
+                    await take_snapshot(cluster.servers["r1"])
+        return live.rename(tmp_path / name) / "r1" / "storage"
+
+    async def main():
+        async with nodes(tmp_path, replicas=1) as cluster:
+            await async_until(lambda: cluster.servers["r1"].cluster_id)
+        live.rename(tmp_path / "origin")
+        one, other = await fork("one", "abcdef"), await fork("other", "xy")
+        spoil(one, b"<one>", "snapshot-*")
+        plan = Recovery(salvaged(each, None, {}) for each in (one, other))
+        assert [*plan.survivors[plan.source].state] == [*"abcdef"]
+        assert f"the snapshot in {other} is not used" in plan.source.lost
 
     runs(main)

@@ -99,6 +99,7 @@ class Storage:
         """Those of the node that the storage is named after, by child path."""
         self.seed: seed.Seed | None = None
         self.cluster_id = ""
+        self._runs: dict[str, str] = {}  # the last run of this node, and the last seen of each peer
         self.started = False
         with self._noting_damage():
             self._read(machines or {})
@@ -143,7 +144,7 @@ class Storage:
             self._replay_journal(record)
             self._describe_journal()
         has_log = not self.problems
-        self.may_borrow = has_log and self._journal.is_under_repair and "retired" not in self.facts
+        self.may_borrow = has_log and self._journal.is_under_repair
         self._read_snapshots()
         if self.problems and fields.repairable:
             self._handle_repairable(has_log)
@@ -162,10 +163,14 @@ class Storage:
         return record
 
     def _read_lineage(self, disk: Disk) -> None:
-        if (past := lineage.read(disk)) and past.verdict:
+        if not (past := lineage.read(disk)):
+            return
+        self._runs = {peer: mark.token for peer, mark in past.marks.items()}
+        self._runs[self.owner.node] = past.history.runs[-1][0]
+        if past.verdict:
             self.facts["retired"] = past.why
-            if past.verdict == "diverged":
-                raise Damaged(f"it has diverged: {past.why}")
+        if past.verdict == "diverged":
+            raise Damaged(f"it has diverged: {past.why}")
 
     def _read_cluster_id(self, book: books.Book | None, backup: Backup | None) -> None:
         with self._noting_damage():
@@ -239,12 +244,29 @@ class Storage:
             self.may_borrow = True
 
     def borrow_snapshot(self, others: "list[Storage]") -> None:
-        """Use the newest snapshot among `others` that reaches this log, if there is one."""
+        """Use the newest snapshot among `others` that reaches this log, and is of its history."""
+        base = self.image.get(("", "log"), Log()).base.index
         peers = (s for s in others if not s.problems and s.cluster_id == self.cluster_id)
-        found = (s.snapshots[""] for s in peers if "" in s.snapshots and "retired" not in s.facts)
-        newest = max(found, key=lambda snapshot: snapshot.mark[0], default=None)
-        if newest and newest.mark[0] >= self.image.get(("", "log"), Log()).base.index:
-            self.snapshots[""] = newest
+        lenders = (s for s in peers if "" in s.snapshots and "retired" not in s.facts)
+        for lender in sorted(lenders, key=lambda each: -each.snapshots[""].mark[0]):
+            if lender is self or lender.snapshots[""].mark[0] < base:
+                return
+            if self._last_ran_with(lender):
+                self.snapshots[""] = lender.snapshots[""]
+                return
+            self.lost += (
+                f"; the snapshot in {lender.disk} is not used, because the two did not last run "
+                "together, and one may be a forked copy. If neither is, start both nodes first"
+            )
+
+    def _last_ran_with(self, other: "Storage") -> bool:
+        """Return whether each of the two storages has seen the other's last run.
+
+        Copies of a cluster share its ID and elect leaders for the same terms, so equal positions in
+        two logs prove nothing. A copy can only fork in a new run, however.
+        """
+        nodes = self.owner.node, other.owner.node
+        return all(n in self._runs and self._runs[n] == other._runs.get(n) for n in nodes)
 
     def _lay_out(self, book: books.Book | None, machines: Mapping[str, Machine[Any, Any]]) -> None:
         """Find the protocol, the machine and the roles with which the storage was written."""
