@@ -46,7 +46,7 @@ from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.lifecycle.shutdown import drain
 from concur.serve.lifecycle.upgrades import Upgrades
 from concur.serve.members import book
-from concur.serve.members.changes import Changes
+from concur.serve.members.changes import Changes, Unsupported
 from concur.serve.members.description import Description, Report
 from concur.serve.members.gossip import Directory
 from concur.serve.members.preferred_leader import keep_leadership
@@ -606,7 +606,7 @@ class Server:
         """Submit an admin command through the operator node. Raises BadInput if there is none."""
         operator = next((id for id, role in self.roles if role.name == "operator"), None)
         if operator is None:
-            raise BadInput(f"protocol {self.protocol.label}: does not support admin commands")
+            raise Unsupported(f"protocol {self.protocol.label}: does not support admin commands")
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
 
         def on_outcome(outcome: Outcome) -> None:

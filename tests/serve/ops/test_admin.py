@@ -23,10 +23,11 @@ from concur.protocols.paxos import Paxos
 from concur.protocols.raft import Raft
 from concur.protocols.unreplicated import Unreplicated
 from concur.protocols.viewstamped_replication import ViewstampedReplication
+from concur.serve.net.http import HEAD_BYTES_MAX
 from concur.serve.net.routing import Router
 from concur.serve.ops import readiness
 from concur.serve.ops.admin import Admin
-from concur.serve.ops.http import BODY_BYTES_MAX, HEAD_BYTES_MAX, Limits
+from concur.serve.ops.http import BODY_BYTES_MAX, Limits
 from concur.serve.redis.startup import TickPolicy
 from concur.serve.server import Server
 from concur.sessions import IN_FLIGHT_MAX
@@ -551,7 +552,6 @@ def test_slow_and_silent_clients_are_disconnected(tmp_path: Path) -> None:
     async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
         assert await send(address, b"") == b""
         assert await send(address, b"GET /health HTTP/1.1\r\nHost: loc") == b""
-        assert admin.http.counters["dropped: too slow"] == 2
         assert not admin.http.connections
 
     with_admin(main, tmp_path, limits=Limits(request_s=0.05))

@@ -44,7 +44,7 @@ CONNECT_S = 1.0
 
 
 class Unsupported(BadInput):
-    """The cluster cannot add or remove nodes."""
+    """The cluster's protocol, machine or groups rule out an operator's command."""
 
 
 def _spelled(address: str) -> str:

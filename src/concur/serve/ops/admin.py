@@ -36,8 +36,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
 from concur._internal.loggers import get_logger
 from concur._internal.output import AtomicFile
-from concur.effects import Definite, Ok
-from concur.errors import BadInput, CommandRefused, DefiniteError, IndefiniteError
+from concur.errors import BadInput, DefiniteError, IndefiniteError
 from concur.features import LATEST
 from concur.parts.membership import ChangeMembers, Order, TransferLeadership
 from concur.parts.transfer import Snapshots, TakeSnapshot
@@ -48,9 +47,9 @@ from concur.serve.net.addresses import canonical_host, is_loopback, is_numeric, 
 from concur.serve.net.tls import check_exposure, listener_context
 from concur.serve.ops import metrics
 from concur.serve.ops.findings import Finding, why_unready
-from concur.serve.ops.http import HttpServer, Limits, Request, Response
+from concur.serve.ops.http import Handler, HttpServer, Limits, Request, Response
 from concur.serve.ops.status import health_status
-from concur.serve.ops.switching import checked_order
+from concur.serve.ops.switching import checked_order, outcome_of
 from concur.serve.storage import layout
 from concur.serve.system.environment import env
 
@@ -68,8 +67,6 @@ POLL_S = 0.02
 PROBES = ("/health", "/ready")
 """The paths that load balancers and orchestrators request."""
 
-Handler = Callable[[Request], Awaitable[Response]]
-
 
 class Admin:
     """The admin endpoint of one node."""
@@ -86,7 +83,7 @@ class Admin:
         guarded, needs = tls is not None and bool(self._token), "TLS and a token_file"
         check_exposure(address, guarded, server="admin", needs=needs, insecure=security.insecure)
         self.readiness, self._tls = server.health.readiness, tls
-        self.http = HttpServer(self.handle, limits=limits, tls=tls)
+        self.http = HttpServer(self.handle, limits, tls)
         self._routes: dict[str, tuple[str, bool, Handler]] = {
             # path: (method, whether it needs the token, handler)
             "/health": ("GET", False, self.health),
@@ -138,11 +135,12 @@ class Admin:
             log.warning("%s %s from %s: wrong token", method, request.path, request.peer)
             why = "expected the header Authorization: Bearer TOKEN, with the token of this node"
             return Response.error(401, why, ("WWW-Authenticate", "Bearer"))
-        response = await handler(request)
-        if method == "POST":
-            query = "".join(f" {name}={value}"[:80] for name, value in request.query.items())
-            query = query if query.isprintable() else f" {query[1:]!r}"
-            log.info("POST %s%s from %s: %d", request.path, query, request.peer, response.status)
+        if method == "GET":
+            return await handler(request)
+        response = await _command(handler, request)
+        query = "".join(f" {name}={value}"[:80] for name, value in request.query.items())
+        query = query if query.isprintable() else f" {query[1:]!r}"
+        log.info("POST %s%s from %s: %d", request.path, query, request.peer, response.status)
         return response
 
     def _host_matches(self, request: Request) -> bool:
@@ -234,11 +232,11 @@ class Admin:
         """
         host, id, node = self.server.host, self.server.config.node, self.server.replica
         if not isinstance(node, Snapshots):
-            return Response.error(501, f"the replica of {id} does not take snapshots")
+            raise Unsupported(f"the replica of {id} does not take snapshots")
         if node.executed_mark() is None:
             return Response.error(503, f"{id} cannot take a snapshot now; try again later")
         if (upgrade := request.query.get("upgrade", "0")) not in ("0", "1"):
-            return Response.error(400, f"upgrade={upgrade[:60]!r}, expected 0 or 1")
+            raise BadInput(f"upgrade={upgrade[:60]!r}, expected 0 or 1")
         if upgrade == "1":
             try:
                 self.server.upgrades.require(LATEST)
@@ -260,7 +258,7 @@ class Admin:
             if host.failed.done():
                 break
             await asyncio.sleep(POLL_S)
-        return _indefinite(f"no snapshot was saved within {SNAPSHOT_S_MAX:g} s")
+        raise IndefiniteError(f"no snapshot was saved within {SNAPSHOT_S_MAX:g} s")
 
     async def backup(self, request: Request) -> Response:
         try:
@@ -276,13 +274,11 @@ class Admin:
     async def leader(self, request: Request) -> Response:
         server, to = self.server, request.query.get("to", "")
         if to not in self._replicas:
-            nodes = ", ".join(self._replicas)
-            return Response.error(400, f"to={to[:60]!r}, expected one of {nodes}")
+            raise BadInput(f"to={to[:60]!r}, expected one of {', '.join(self._replicas)}")
         if not server.handles(TransferLeadership):
-            label = server.protocol.label
-            return Response.error(501, f"{label} does not hand over leadership on request")
+            raise Unsupported(f"{server.protocol.label} does not hand over leadership on request")
         if to in (*server.protocol.witness_ids, *server.protocol.read_replica_ids):
-            return Response.error(400, f"{to} is a witness or a read replica, and cannot lead")
+            raise BadInput(f"{to} is a witness or a read replica, and cannot lead")
         return await self._order(Order(leader=to), {"leader": to})
 
     async def members(self, request: Request) -> Response:
@@ -298,26 +294,23 @@ class Admin:
             given = f"to={request.query.get('to', '')[:60]!r}"
             if members and learners:
                 given += f" learners={request.query['learners'][:60]!r}"
-            return Response.error(400, f"{given}, expected some of {', '.join(known)}")
+            raise BadInput(f"{given}, expected some of {', '.join(known)}")
         if len({*members, *learners}) < len(members) + len(learners):
-            return Response.error(400, "a node is named twice, expected each at most once")
+            raise BadInput("a node is named twice, expected each at most once")
         if not server.handles(ChangeMembers):
-            return Response.error(501, f"{server.protocol.label} never changes its members")
+            raise Unsupported(f"{server.protocol.label} never changes its members")
         if learners and not server.protocol.tags.learners:
-            return Response.error(501, f"{server.protocol.label} has no learners")
+            raise Unsupported(f"{server.protocol.label} has no learners")
         is_final = server.protocol.has_roles or server.protocol.tags.ordering == "none"
         if is_final and (why := server.protocol.objection_to(members)):
-            return Response.error(400, why)
+            raise BadInput(why)
         return await self._order(Order(members, learners), {"members": members})
 
     async def switch(self, request: Request) -> Response:
         protocol, members, leader = (
             request.query.get(name, "") for name in ("protocol", "members", "leader")
         )
-        try:
-            order = checked_order(self.server, protocol, filter(None, members.split(",")), leader)
-        except BadInput as error:
-            return Response.error(400 if self.server.protocol.tags.loglets else 501, str(error))
+        order = checked_order(self.server, protocol, filter(None, members.split(",")), leader)
         return await self._order(order, {"protocol": protocol})
 
     async def add(self, request: Request) -> Response:
@@ -332,14 +325,7 @@ class Admin:
     async def limits(self, request: Request) -> Response:
         from concur.serve.ops import store_limits  # other nodes need not load that machine
 
-        try:
-            limits = await store_limits.configure(self.server, request.query)
-        except BadInput as error:
-            return Response.error(501 if isinstance(error, Unsupported) else 400, str(error))
-        except CommandRefused as error:
-            return Response.json(409, {"outcome": "definite", "error": str(error)})
-        except IndefiniteError as error:
-            return _indefinite(str(error))
+        limits = await store_limits.configure(self.server, request.query)
         return Response.json(200, {"outcome": "ok", **limits})
 
     async def _change(
@@ -347,41 +333,27 @@ class Admin:
     ) -> Response:
         """Call `change` with the named query arguments, and respond with the resulting nodes."""
         server = self.server
-        try:
-            objection = await change(*(request.query.get(name, "") for name in arguments))
-        except BadInput as error:
-            return Response.error(501 if isinstance(error, Unsupported) else 400, str(error))
-        except DefiniteError as error:
-            return Response.json(409, {"outcome": "definite", "error": str(error)})
-        except IndefiniteError as error:
-            return _indefinite(str(error))
+        objection = await change(*(request.query.get(name, "") for name in arguments))
         joining = server.directory.book.named(State.JOINING)
         result = {"outcome": "ok", "nodes": server.nodes, "joining": joining}
         return Response.json(200, result | ({"spare": objection} if objection else {}))
 
     async def _order(self, order: Order, result: dict[str, Any]) -> Response:
-        """Submit `order` and translate its outcome into a response, with `result` on success."""
-        server = self.server
-        try:
-            pending = server.order(order)
-        except BadInput as error:
-            return Response.error(501, str(error))
-        # Unlike `await`, `wait` does not cancel the futures if the client disconnects.
-        either: list[asyncio.Future[Any]] = [pending, server.host.failed]
-        await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
-        if not pending.done():
-            return _indefinite("the node has stopped")
-        outcome = pending.result()
-        if type(outcome) is Ok:
-            return Response.json(200, {"outcome": "ok"} | result)
-        why = outcome.error  # type: ignore[union-attr]
-        if type(outcome) is Definite:
-            return Response.json(409, {"outcome": "definite", "error": why})
-        return _indefinite(why)
+        """Submit `order`, and respond with `result` once it has succeeded."""
+        await outcome_of(self.server, self.server.order(order))
+        return Response.json(200, {"outcome": "ok"} | result)
 
 
-def _indefinite(why: str) -> Response:
-    return Response.json(504, {"outcome": "indefinite", "error": why})
+async def _command(handler: Handler, request: Request) -> Response:
+    """Run an operator's command, and translate its failure into a response."""
+    try:
+        return await handler(request)
+    except BadInput as error:
+        return Response.error(501 if isinstance(error, Unsupported) else 400, str(error))
+    except DefiniteError as error:
+        return Response.json(409, {"outcome": "definite", "error": str(error)})
+    except IndefiniteError as error:
+        return Response.json(504, {"outcome": "indefinite", "error": str(error)})
 
 
 def make_token(path: Path) -> str:

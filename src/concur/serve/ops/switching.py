@@ -5,10 +5,11 @@ import json
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from concur.effects import Definite, Ok
+from concur.effects import Definite, Ok, Outcome
 from concur.errors import BadInput, DefiniteError, IndefiniteError
 from concur.parts.switching import SwitchOrder
 from concur.serve.interfaces import Core
+from concur.serve.members.changes import Unsupported
 
 
 def specification(protocol: str, parameters: Mapping[str, Any]) -> str:
@@ -35,7 +36,7 @@ def checked_order(
 ) -> SwitchOrder:
     """Return the order for a switch. Raises BadInput if it is invalid for the present members."""
     if not server.protocol.tags.loglets:
-        raise BadInput(
+        raise Unsupported(
             f"{server.protocol.label} cannot switch protocols; start the cluster as virtual-log"
         )
     members = tuple(members)
@@ -80,7 +81,12 @@ async def switch(
         If the switch was not confirmed within `deadline_s`. It may still take effect.
     """
     order = checked_order(server, specification(protocol, parameters or {}), members, leader)
-    pending = server.order(order)
+    await outcome_of(server, server.order(order))
+
+
+async def outcome_of(server: Core, pending: "asyncio.Future[Outcome]") -> None:
+    """Wait until an operator's order has succeeded. Raises DefiniteError or IndefiniteError."""
+    # Unlike `await`, `wait` does not cancel the futures if the caller is cancelled.
     either: list[asyncio.Future[Any]] = [pending, server.host.failed]
     await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
     if not pending.done():
