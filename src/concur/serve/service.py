@@ -8,16 +8,27 @@ from concur.serve.ops.findings import Finding
 
 
 class Service:
-    """One side channel of a replica group. The server calls its methods, in the order below."""
+    """One part of a replica group. The server calls its methods, in the order below."""
 
-    route: ClassVar[str]
-    """Appended to the group's name on this service's frames. It begins with a slash.
+    route: ClassVar[str] = ""
+    """Appended to the group's name on this service's frames, if any. It begins with a slash.
 
     A release that does not know the route drops those frames, and keeps the link.
     """
 
     def __init__(self, server: Core) -> None:
-        self.server = server
+        self.server, self.node = server, server.config.node
+
+    def reaches(self, peer: str) -> bool:
+        """Return whether `peer` is linked and takes this service's frames. A client does not."""
+        return peer in self.server.nodes and self.server.transport.reaches(peer)
+
+    def send(self, data: bytes, *peers: str, urgent: bool = False) -> None:
+        """Send a frame at once to those of `peers` that this service `reaches`."""
+        transport, route = self.server.transport, self.server.config.group + self.route
+        for peer in filter(self.reaches, peers):
+            transport.send(route, self.node, peer, "", data, urgent)
+        transport.flush()
 
     def load(self) -> None:
         """Read what the service has stored. The store is open, and no protocol node exists yet."""
@@ -29,7 +40,7 @@ class Service:
         """Handle a new link to `peer`, before the protocol uses it. It may be called repeatedly."""
 
     def receive(self, source: str, data: bytes) -> None:
-        """Handle a frame on this service's route. Raises BadInput if it is malformed."""
+        """Handle a frame from one of the cluster's nodes. Raises BadInput if it is malformed."""
 
     def status(self) -> dict[str, Any]:
         """Return this service's keys of `/status`."""

@@ -102,7 +102,7 @@ def test_a_store_with_timestamps_from_the_future_serves_after_an_export(tmp_path
 def test_clocks_that_leap_ahead_together_leave_no_timestamp(tmp_path, monkeypatch, settings):
     ahead_ns = [0]
     monkeypatch.setattr(env, "wall_ns", lambda: time.time_ns() + ahead_ns[0])
-    monkeypatch.setattr(bounded_clock, "ASK_S", 0.05)
+    monkeypatch.setattr("concur.serve.clocks.comparison.ASK_S", 0.05)
 
     async def main():
         async with store(tmp_path, **settings) as (_, client):

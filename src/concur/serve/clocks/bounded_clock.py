@@ -16,25 +16,22 @@ So after a large leap the error is unknown until the clock returns, a peer witho
 the new time has lasted.
 """
 
-import asyncio
 from collections.abc import Iterator
 from typing import Annotated, Any
 
 import msgspec
 
 from concur._internal.loggers import get_logger
-from concur.messages import decode, encode
 from concur.node import seconds
+from concur.serve.clocks.comparison import Comparison
 from concur.serve.host import UNKNOWN_ERROR_NS
 from concur.serve.interfaces import Core
 from concur.serve.net.addresses import is_loopback, split_address
 from concur.serve.ops.findings import Finding
-from concur.serve.service import Service
 from concur.serve.system.environment import env
 
 log = get_logger("concur.serve")
 
-ASK_S = 1.0
 STEP_NS_MIN = 10_000
 """Smaller differences between the wall clock's and the uptime's progress are taken for rounding."""
 STEP_AHEAD_NS_MIN = 100_000_000
@@ -61,17 +58,16 @@ class Reading(msgspec.Struct, frozen=True, array_like=True):
     has_leapt: bool | None = None  # an earlier release does not know
 
 
-class BoundedClock(Service):
-    """One group's source of `Node.interval`."""
+class BoundedClock(Comparison[int]):
+    """One group's source of `Node.interval`. A result is the gap between two intervals, in ns."""
 
-    route = "/clock-bound"
+    route, frame = "/clock-bound", Reading
 
     def __init__(self, server: Core) -> None:
         super().__init__(server)
         self._machine = env.machine_id()
         self._on_loopback = False
         self._elsewhere: set[str] = set()  # peers on another machine, behind a tunnel
-        self._gaps_ns: dict[str, int] = {}  # by peer: how far apart the intervals were, or 0
         self._doubt = ""  # why the comparisons do not support the bound
         self._last: tuple[int, int] | None = None  # the wall time, and the uptime just after it
         self._floor = self._steps = 0
@@ -104,7 +100,7 @@ class BoundedClock(Service):
             if source == "shared":
                 if now < expected - STEP_NS_MIN:
                     self._floor = max(self._floor, min(expected, trusted))
-                    self.server.host.loop.call_soon(self._ask_all)  # a peer may have missed it
+                    self.server.host.loop.call_soon(self.ask_all)  # a peer may have missed it
             elif not -2 * error - STEP_NS_MIN <= now - expected <= 2 * error + STEP_AHEAD_NS_MIN:
                 self._compare_again()
         if error < UNKNOWN_ERROR_NS:
@@ -125,66 +121,36 @@ class BoundedClock(Service):
     def start(self) -> None:
         self.server.host.interval = self.interval
         self._update()
-        self.server.spawn(self._run())
+        super().start()
 
-    async def _run(self) -> None:
-        while True:
-            await asyncio.sleep(ASK_S)
-            self._ask_all()
-
-    def _ask_all(self) -> None:
-        reaches = self.server.transport.reaches
-        linked = {peer: gap for peer, gap in self._gaps_ns.items() if reaches(peer)}
-        self._gaps_ns = linked or self._gaps_ns
+    def ask_all(self) -> None:
+        linked = {peer: gap for peer, gap in self.results.items() if self.reaches(peer)}
+        self.results = linked or self.results
         self._claimed()  # an idle node must notice a leap too
         self._update()
-        for peer in self.server.nodes:
-            self.link_up(peer)
+        super().ask_all()
 
     def _compare_again(self) -> None:
-        self._steps, self._gaps_ns = self._steps + 1, {}
+        self._steps, self.results = self._steps + 1, {}
         self._update()
-        self.server.host.loop.call_soon(self._ask_all)
+        self.server.host.loop.call_soon(self.ask_all)
 
-    def link_up(self, peer: str) -> None:
-        self._send(peer, None)
+    def read(self, question: Reading | None) -> Reading:
+        (earliest, latest), leapt = self._claimed(), self._leapt_at is not None
+        echo = (question.asked, question.steps) if question else (earliest, self._steps)
+        return Reading(bool(question), *echo, earliest, latest, self._floor, self._machine, leapt)
 
-    def _send(self, peer: str, question: Reading | None) -> None:
-        server = self.server
-        if peer in server.nodes and server.transport.reaches(peer):
-            earliest, latest = self._claimed()
-            echo = (question.asked, question.steps) if question else (earliest, self._steps)
-            own = Reading(
-                bool(question),
-                *echo,
-                earliest,
-                latest,
-                self._floor,
-                self._machine,
-                self._leapt_at is not None,
-            )
-            route = server.config.group + self.route
-            server.transport.send(route, server.config.node, peer, "", encode(own))
-            server.transport.flush()
-
-    def receive(self, source: str, data: bytes) -> None:
-        theirs: Reading = decode(data, Reading)
-        if source not in self.server.nodes:
-            return
+    def compare(self, source: str, theirs: Reading) -> None:
         if theirs.machine != self._machine:
             self._elsewhere.add(source)
         else:  # it may have seen the clock being set back before this process started
             self._floor = max(self._floor, theirs.floor)
         if not theirs.is_reply:
-            self._send(source, theirs)
-            if source not in self._gaps_ns:  # its link may have been down when this node asked
-                self._gaps_ns[source] = -1
-                self._send(source, None)
             return
         latest = self._claimed()[1]
         if theirs.steps == self._steps:  # the peer read its clock between `asked` and `latest`
             gap_ns = max(theirs.asked - theirs.latest, theirs.earliest - latest, 0)
-            is_new, self._gaps_ns[source] = self._gaps_ns.get(source, 0) <= 0, gap_ns
+            is_new, self.results[source] = not self.results.get(source), gap_ns
             is_witness = theirs.has_leapt is False and theirs.latest - theirs.earliest < LEAP_NS_MIN
             is_prompt = latest - theirs.asked < LEAP_NS_MIN  # so it was asked after the leap
             if self._leapt_at is not None and is_witness and is_prompt and not gap_ns:
@@ -196,7 +162,7 @@ class BoundedClock(Service):
     def _update(self) -> None:
         nodes = self.server.nodes
         self._on_loopback = all(is_loopback(split_address(at)[0]) for at in nodes.values())
-        compared = {peer: gap_ns for peer, gap_ns in self._gaps_ns.items() if gap_ns >= 0}
+        compared = {peer: gap_ns for peer, gap_ns in self.results.items() if gap_ns is not None}
         differing = [peer for peer, gap_ns in compared.items() if gap_ns]
         self._doubt = ""
         if len(nodes) > 1 and not compared:
@@ -207,7 +173,7 @@ class BoundedClock(Service):
     # --- reports ----------------------------------------------------------------------------------
 
     def _describe(self, peer: str) -> str:
-        one, other = sorted((self.server.config.node, peer))
+        one, other = sorted((self.node, peer))
         return (
             f"the clocks of {one} and {other} differ by more than their error bounds allow, so "
             "reads may have been stale; synchronize the clocks, or raise clock_error_s"
@@ -236,8 +202,8 @@ class BoundedClock(Service):
     def findings(self) -> Iterator[Finding]:
         if why := self._why_unbounded():
             yield Finding("clock", "unready", *why.split("; ", 1))
-        for peer, gap_ns in sorted(self._gaps_ns.items()):
-            if gap_ns > 0:
+        for peer, gap_ns in sorted(self.results.items()):
+            if gap_ns:
                 yield Finding("clock", "alarm", *self._describe(peer).split("; ", 1))
 
     def error_s(self) -> float | None:

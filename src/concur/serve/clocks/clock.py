@@ -11,17 +11,17 @@ loses nothing, and no new expiry can be set, since it would pass at once if that
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from typing import NamedTuple
 
 from concur.features import ANNOUNCED
-from concur.messages import Count, decode, encode
+from concur.messages import Count
 from concur.parts.parameters import LogProtocol
+from concur.serve.clocks.comparison import Comparison
 from concur.serve.interfaces import Core
 from concur.serve.ops.findings import Finding
 from concur.serve.replica.direct import DISPUTED, Standing
-from concur.serve.service import Service
 from concur.serve.system.environment import env
 
-ASK_S = 1.0
 ROUND_TRIP_MS_MAX = 1000
 """A slower reply says too little about the time, such as one that waited for a paused process."""
 AGE_MS_MAX = 3500
@@ -35,21 +35,30 @@ SETTLE_S = 1.5
 known never to do so. Peers redial every second.
 """
 
-_Frame = tuple[Count, Count | None]
-"""The uptime of the node that asks, and in a reply the other's time; both in milliseconds."""
+
+class Reading(NamedTuple):
+    """The uptime of the node that asks, and in a reply the other's time."""
+
+    asked_ms: Count
+    time_ms: Count | None
+
+    @property
+    def is_reply(self) -> bool:
+        return self.time_ms is not None
 
 
-class Clock(Service):
-    """One group's view of its nodes' clocks."""
+class Clock(Comparison[tuple[int, int]]):
+    """One group's view of its nodes' clocks.
 
-    route = "/clock"
+    A result is when a peer replied, and the offset of its clock; both by this host's uptime.
+    """
+
+    route, frame = "/clock", Reading
 
     def __init__(self, server: Core) -> None:
         super().__init__(server)
         self.settled = asyncio.Event()
         """Set once this process has compared its clock with as many others as it can."""
-        # When each peer replied, and the offset of its clock; both by this host's uptime.
-        self._replies_ms: dict[str, tuple[int, int]] = {}
         self._agreed_ms: int | None = None
         self.disputed = False
 
@@ -85,34 +94,30 @@ class Clock(Service):
             self.guard(timed, done)
 
     def start(self) -> None:
-        self.server.spawn(self._run())
+        super().start()
+        self.server.host.loop.call_soon(self._update)  # once the replica knows its voters
+
+    def ask_all(self) -> None:
+        super().ask_all()
+        self._update()
 
     def link_up(self, peer: str) -> None:
-        self._send(peer, _uptime_ms(), None)
+        super().link_up(peer)
         release = self.server.upgrades.known.releases.get(peer)
         if release and release.level < ANNOUNCED and self.server.transport.reaches(peer):
             self._settle_soon(peer)
 
-    def receive(self, source: str, data: bytes) -> None:
-        (asked_ms, time_ms), now_ms = decode(data, _Frame), _uptime_ms()
-        if source not in self.server.nodes:
-            return
-        if time_ms is None:
-            self._send(source, asked_ms, max(env.wall_ns() // 1_000_000, 0))
-            if source not in self._replies_ms:  # its link may have been down when this node asked
-                self._replies_ms[source] = -AGE_MS_MAX, 0
-                self._send(source, now_ms, None)
-        elif 0 <= now_ms - asked_ms <= ROUND_TRIP_MS_MAX:
-            self._replies_ms[source] = now_ms, time_ms - (asked_ms + now_ms) // 2
-            self._update()
-            self._settle_soon(source)
+    def read(self, question: Reading | None) -> Reading:
+        if question is None:
+            return Reading(_uptime_ms(), None)
+        return Reading(question.asked_ms, max(env.wall_ns() // 1_000_000, 0))
 
-    def _send(self, peer: str, *frame: int | None) -> None:
-        server = self.server
-        if peer in server.nodes and server.transport.reaches(peer):
-            route = server.config.group + self.route
-            server.transport.send(route, server.config.node, peer, "", encode(frame))
-            server.transport.flush()
+    def compare(self, peer: str, reading: Reading) -> None:
+        (asked_ms, time_ms), now_ms = reading, _uptime_ms()
+        if time_ms is not None and 0 <= now_ms - asked_ms <= ROUND_TRIP_MS_MAX:
+            self.results[peer] = now_ms, time_ms - (asked_ms + now_ms) // 2
+            self._update()
+            self._settle_soon(peer)
 
     def _settle_soon(self, peer: str) -> None:
         if not self.settled.is_set() and peer in self._voters():
@@ -123,7 +128,7 @@ class Clock(Service):
             if self._recent_offsets_ms():  # otherwise correcting the clocks could not end the alarm
                 yield Finding("clock", "alarm", *DISPUTED.split("; ", 1))
         elif error_ms := self._error_ms():
-            node, side = self.server.config.node, "ahead of" if error_ms > 0 else "behind"
+            node, side = self.node, "ahead of" if error_ms > 0 else "behind"
             cause = f"the clock of {node} is over {abs(error_ms) // 1000} s {side} its peers'"
             yield Finding("clock", "warning", cause)
 
@@ -132,13 +137,6 @@ class Clock(Service):
         error_ms = env.wall_ns() // 1_000_000 - self.now_ms()
         return error_ms if abs(error_ms) > ERROR_MS_MAX // 2 else 0
 
-    async def _run(self) -> None:
-        while True:
-            self._update()
-            await asyncio.sleep(ASK_S)
-            for peer in self.server.nodes:
-                self.link_up(peer)
-
     def _voters(self) -> tuple[str, ...]:
         server = self.server
         slot = server.host.slots.get(server.config.node)
@@ -146,21 +144,17 @@ class Clock(Service):
 
     def _recent_offsets_ms(self) -> list[int]:
         """Return the clock offsets of the other voters whose replies still count."""
-        voters, now_ms = self._voters(), _uptime_ms()
-        return [
-            offset_ms
-            for peer, (at_ms, offset_ms) in self._replies_ms.items()
-            if peer in voters and now_ms - at_ms < AGE_MS_MAX
-        ]
+        replies, now_ms = filter(None, map(self.results.get, self._voters())), _uptime_ms()
+        return [offset_ms for at_ms, offset_ms in replies if now_ms - at_ms < AGE_MS_MAX]
 
     def _update(self) -> None:
         voters = self._voters()
         known = self._recent_offsets_ms()
-        if not known and set(voters) != {self.server.config.node}:
+        if not known and set(voters) != {self.node}:
             return  # nothing commits either, and the last comparison is better than none
         is_alone = not known
         majority = len(voters) // 2 + 1
-        if self.server.config.node in voters or len(known) < majority:
+        if self.node in voters or len(known) < majority:
             known.append(env.wall_ns() // 1_000_000 - _uptime_ms())
         known.sort()
         agreed_ms = min(known[-majority:], default=0)

@@ -52,7 +52,7 @@ class EtcdServer(ClientUrls):
         tls = server_context(*files) if (files := config.tls_files()) else None
         if tls:  # gRPC offers only h2, and a client that offers both wants JSON
             tls.set_alpn_protocols(["http/1.1", "h2"])
-        announce, failed = partial(Announcements, self.server, self.route), self.server.host.failed
+        announce, failed = partial(Announcements, self), self.server.host.failed
         self.gateway = Gateway(
             self.server, self._machine, self.urls, self.limits, announce, failed.done, self._alarms
         )

@@ -121,7 +121,6 @@ class Agreement(Service):
     """One group's settings. `Peers` stores and announces them, as part of the node's record."""
 
     server: Member
-    route = "/settings"
 
     def __init__(self, server: Member) -> None:
         super().__init__(server)
@@ -174,8 +173,7 @@ class Agreement(Service):
 
     def choose(self, reports: list[Report], voters: tuple[str, ...], is_patient: bool) -> str:
         """Take the best values among `reports`. Return what must be confirmed first, or ""."""
-        node = self.server.config.node
-        offers = self._offers(reports) | {node: self.own}
+        offers = self._offers(reports) | {self.node: self.own}
 
         def holders(offer: Settings) -> set[str]:
             return {name for name, other in offers.items() if other.values == offer.values}
@@ -233,7 +231,7 @@ class Agreement(Service):
         own, id = self.own, self.server.peers.record.id
         offers = {p: own.taking(r.settings) for p, r in self.theirs.items() if id and r.id == id}
         bases = {peer: offer.basis for peer, offer in offers.items() if offer.values == own.values}
-        bases[self.server.config.node] = own.basis
+        bases[self.node] = own.basis
 
         def has_majority(basis: Basis) -> bool:
             holders = {node for node in bases if bases[node] >= basis}
@@ -300,7 +298,7 @@ class Agreement(Service):
         return Finding("settings", "alarm", f"{why}, which overrides it", advice)
 
     def findings(self) -> Iterator[Finding]:
-        node, own, id = self.server.config.node, self.own, self.server.peers.record.id
+        node, own, id = self.node, self.own, self.server.peers.record.id
         yield from filter(None, [self._overridden()])
         for peer, record in self.theirs.items():
             if len({id, record.id} - {""}) < 2:

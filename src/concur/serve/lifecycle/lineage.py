@@ -190,14 +190,10 @@ class Lineage(Service):
     def stop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-            self._send(list(self.server.nodes), self._update())
+            self._send(self._update(), *self.server.nodes)
             self._witness.close()
-            errors = [
-                each.exception()
-                for each in self.server.failures
-                if each.done() and not each.cancelled()
-            ]
-            self._note_displacement(Displaced in map(type, errors))
+            ended = (each for each in self.server.failures if each.done() and not each.cancelled())
+            self._note_displacement(Displaced in [type(each.exception()) for each in ended])
         self._store_marks()
 
     def _note_displacement(self, is_displaced: bool) -> None:
@@ -209,12 +205,11 @@ class Lineage(Service):
                 note.touch(0o600)
 
     def link_up(self, peer: str) -> None:
-        if peer in self.server.nodes:
-            self._send([peer], self._update())
+        self._send(self._update(), peer)
 
     def receive(self, source: str, data: bytes) -> None:
         server, update = self.server, decode(data, Update)
-        if source not in server.nodes or not "" != update.cluster_id == server.peers.record.id:
+        if not "" != update.cluster_id == server.peers.record.id:
             return
         before, self.marks[source] = self.marks.get(source), update.mark
         self.updates += 1
@@ -225,10 +220,10 @@ class Lineage(Service):
 
     def status(self) -> dict[str, Any]:
         linked = {peer: mark.token for peer, mark in self.marks.items() if self.last_heard(peer)}
-        return {"runs": {self.server.config.node: self.mark.token} | linked}
+        return {"runs": {self.node: self.mark.token} | linked}
 
     def findings(self) -> Iterator[Finding]:
-        server, node = self.server, self.server.config.node
+        server, node = self.server, self.node
         members = set(server.topology.members if server.shards else server.members)
         for name, listed in sorted(self._founds_with.items()):
             if listed and name in members and 2 * len(members.intersection(listed)) <= len(members):
@@ -261,16 +256,10 @@ class Lineage(Service):
         self.server.halt(error)
 
     def _update(self) -> Update:
-        server = self.server
-        return Update(server.peers.record.id, self.mark, self._founds_with[server.config.node])
+        return Update(self.server.cluster_id, self.mark, self._founds_with[self.node])
 
-    def _send(self, peers: list[str], update: Update) -> None:
-        server, body = self.server, encode(update)
-        for peer in filter(server.transport.reaches, peers):
-            server.transport.send(
-                server.config.group + self.route, server.config.node, peer, "", body, urgent=True
-            )
-        server.transport.flush()
+    def _send(self, update: Update, *peers: str) -> None:
+        self.send(encode(update), *peers, urgent=True)
 
     def _poll(self) -> None:
         server, now_s, update = self.server, env.monotonic(), self._update()
@@ -278,7 +267,7 @@ class Lineage(Service):
             return
         if update != self._sent or now_s >= self._sent_s + REPEAT_S:
             self._sent, self._sent_s = update, now_s
-            self._send(list(server.nodes), update)
+            self._send(update, *server.nodes)
         ended = [peer for peer in self._heard if not self.last_heard(peer)]
         for peer in ended:
             del self._heard[peer]

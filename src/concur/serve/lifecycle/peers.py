@@ -24,8 +24,9 @@ is at fault, so that it does not even serve local reads.
 A shard that was initialised again can thus never answer in place of the one that has the data.
 """
 
+import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -47,14 +48,8 @@ from concur.serve.storage.disk import SyncFailed
 from concur.serve.system.environment import env
 from concur.sessions import opening
 
-if TYPE_CHECKING:
-    import asyncio
-
-
 log = get_logger("concur.serve")
 
-ROUTE = "/cluster-id"
-"""Appended to a group's name to route its announcements."""
 POLL_S, POLL_WITH_ID_S = 0.02, 1.0
 PROPOSE_AGAIN_S = 1.0
 REMEMBER_S = 3.0
@@ -67,7 +62,7 @@ class Peers(Service):
     """One group's view of its peers: what they announced, and whose messages are dropped."""
 
     server: Member
-    route = ROUTE
+    route = "/cluster-id"
 
     def __init__(self, server: Member) -> None:
         super().__init__(server)
@@ -77,7 +72,6 @@ class Peers(Service):
         """The reason, for each peer that belongs to another cluster."""
         self.blocked: frozenset[str] = frozenset()
         """The ids whose messages are dropped: those of all roles on the ignored peers."""
-        self._node = server.config.node
         self._sent: dict[str, Announcement] = {}
         self._met: dict[str, tuple[Met, float]] = {}
         self._rejected: dict[str, tuple[str, float]] = {}
@@ -86,7 +80,7 @@ class Peers(Service):
 
     @property
     def _others(self) -> list[str]:
-        return [name for name in self.server.nodes if name != self._node]
+        return [name for name in self.server.nodes if name != self.node]
 
     @property
     def _servers(self) -> set[str]:
@@ -148,7 +142,7 @@ class Peers(Service):
         """Note the cluster of `peer`, and stop if that shows this node's to be the wrong one."""
         self._met[peer] = met, env.monotonic()
         if met.separate:
-            self.reject(peer, f"{peer} and {self._node} are in different clusters since a restore")
+            self.reject(peer, f"{peer} and {self.node} are in different clusters since a restore")
         self.consult()
 
     def reject(self, peer: str, why: str) -> None:
@@ -168,23 +162,22 @@ class Peers(Service):
         """Handle a peer's announcement. Raises BadInput if it is malformed."""
         announcement = _CODEC.decode(data)
         assert isinstance(announcement, Announcement)
-        if source in self._others:
-            self.announced[source] = announcement
-            self.update()
+        self.announced[source] = announcement
+        self.update()
 
     def _announcement(self) -> Announcement:
         server = self.server
-        slot = server.host.slots.get(self._node)
+        slot = server.host.slots.get(self.node)
         if slot is None or not slot.node.began:
             return Announcement(self.record, server.topology.members, server.store.kind == "wiped")
         return Announcement(self.record, server.members, slot.node.replica_status().recovering)
 
     def _announce(self) -> None:
         transport, own = self.server.transport, self._announcement()
-        route = self.server.config.group + ROUTE
+        route = self.server.config.group + self.route
         for peer in filter(transport.reaches, self._others):
             if self._sent.get(peer) != own and transport.announce(
-                route, self._node, peer, encode(own)
+                route, self.node, peer, encode(own)
             ):
                 self._sent[peer] = own
         transport.flush()
@@ -213,10 +206,10 @@ class Peers(Service):
         before, self.conflicts = self.conflicts, self._find_conflicts()
         for peer, why in self.conflicts.items():
             if before.get(peer) != why:
-                log.warning("%s: ignoring %s: %s", self._node, peer, why)
+                log.warning("%s: ignoring %s: %s", self.node, peer, why)
         # A third node's word that a peer holds the ID can overtake that peer's own announcement.
         for peer in sorted(before.keys() - self.conflicts.keys()):
-            log.warning("%s: no longer ignoring %s", self._node, peer)
+            log.warning("%s: no longer ignoring %s", self.node, peer)
         blocked = set(self.conflicts)
         if not self.record.id:
             blocked |= {peer for peer, theirs in self.announced.items() if theirs.record.id}
@@ -230,7 +223,7 @@ class Peers(Service):
         return {
             peer: why
             for peer, theirs in self.announced.items()
-            if (why := conflict(self._node, own, peer, theirs, self._servers))
+            if (why := conflict(self.node, own, peer, theirs, self._servers))
         }
 
     def _holders(self, id: str) -> set[str]:
@@ -243,7 +236,7 @@ class Peers(Service):
             id = theirs.record.id
             if not id or id in rejected:
                 continue
-            checked = theirs.includes(self._node, self._servers) and not self._has_lost_state()
+            checked = theirs.includes(self.node, self._servers) and not self._has_lost_state()
             if checked or is_majority(self._holders(id), theirs.members):
                 self._adopt(id, theirs.record.founded)
                 return
@@ -252,14 +245,14 @@ class Peers(Service):
         """Return whether this node was wiped and is not known to have recovered."""
         if self.record.origin != "wiped":
             return False
-        slot = self.server.host.slots.get(self._node)
+        slot = self.server.host.slots.get(self.node)
         if slot is None or not slot.node.began or not self.server.protocol.tags.recovers_wiped:
             return True
         return slot.node.replica_status().recovering
 
     def _adopt(self, id: str, founded: bool) -> None:
         if self._store(replace(self.record, id=id, founded=founded)):
-            log.info("%s: cluster ID %s", self._node, id)
+            log.info("%s: cluster ID %s", self.node, id)
 
     def _store(self, record: Record) -> bool:
         """Make `record` durable before it is used. On failure, stop the node and return False."""
@@ -321,15 +314,15 @@ class Peers(Service):
     def _generate(self) -> None:
         server = self.server
         record = Record(self.record.origin, cluster_id.new_id(), self.record.origin == "new")
-        if self._node not in server.topology.universe:
+        if self.node not in server.topology.universe:
             return
         if server.protocol.tags.log and server.handles(Request):
             now_s = server.host.loop.time()
-            if server.replica_status().leader in (None, self._node) and now_s >= self._propose_at_s:
+            if server.replica_status().leader in (None, self.node) and now_s >= self._propose_at_s:
                 self._propose_at_s = now_s + PROPOSE_AGAIN_S
                 request = Request(opening(cluster_id.as_session(record), 1))
-                server.host.receive(server.client, self._node, "", request)
-        elif self._node == server.topology.members[0] and self.record.origin != "wiped":
-            agreeing = {self._node, *self.announced} - self.conflicts.keys()
+                server.host.receive(server.client, self.node, "", request)
+        elif self.node == server.topology.members[0] and self.record.origin != "wiped":
+            agreeing = {self.node, *self.announced} - self.conflicts.keys()
             if all(is_majority(agreeing, group) for group in self.voters):
                 self._adopt(record.id, record.founded)

@@ -66,7 +66,6 @@ class Upgrades(Service, Gate):
 
     def __init__(self, server: Upgraded, batch: Batch[Any]) -> None:
         Service.__init__(self, server)
-        self._node = server.config.node
         self._timer: asyncio.TimerHandle | None = None
         self._ungated = False  # whether a release that does not record `used` has run here
         self._resaved = False
@@ -89,14 +88,14 @@ class Upgrades(Service, Gate):
         self._ungated = known is None and store.cluster is not None and store.kind != "new"
         if known is None:
             known = Known(reached=LATEST if store.kind == "new" else FIRST)
-            if store.kind == "new" and self._node in self.server.directory.book.founders:
-                known = replace(known, releases={self._node: own_release()})  # since time 0
+            if store.kind == "new" and self.node in self.server.directory.book.founders:
+                known = replace(known, releases={self.node: own_release()})  # since time 0
         if known.used > LATEST:
             raise Mismatch(
                 f"{store.disk}: the cluster has used feature level {known.used}, but this release "
-                f"has level {LATEST}; upgrade {self._node}"
+                f"has level {LATEST}; upgrade {self.node}"
             )
-        self.update(known.seen(self._node, own_release()), self.server.nodes)
+        self.update(known.seen(self.node, own_release()), self.server.nodes)
         releases.write(store.disk, self.known)
         self._stored = self.known
 
@@ -157,7 +156,7 @@ class Upgrades(Service, Gate):
                     server.transport.reject(node, why)
             self._announce((*nodes, *self.clients))
         if self.level != level:
-            log.info("%s: the cluster is at feature level %d", self._node, self.level)
+            log.info("%s: the cluster is at feature level %d", self.node, self.level)
             self.machine.feature_level = self.level
             server.host.withheld = self.withheld(server.codec)
             server.reconfigure()
@@ -188,11 +187,11 @@ class Upgrades(Service, Gate):
         if self.level < SNAPSHOTS and not self._resaved and server.replica.executed:
             self._resaved = True  # the last snapshot may be in a format that a peer cannot read
             if server.handles(TakeSnapshot):
-                server.host.receive(self._node, self._node, "", TakeSnapshot())
+                server.host.receive(self.node, self.node, "", TakeSnapshot())
 
     def _prefers_short_snapshots(self) -> bool:
         """Return whether a large coordination store has no earlier release to go back to."""
-        store, own = self.server.store, self.known.releases[self._node]
+        store, own = self.server.store, self.known.releases[self.node]
         is_large = store.bytes_on_disk + store.snapshot_bytes >= LARGE_BYTES
         return is_large and not own.since_ms and isinstance(self.machine.inner, KeepsStore)
 
@@ -217,9 +216,9 @@ class Upgrades(Service, Gate):
             if is_repeat:  # it may be overtaken or dropped
                 is_alike = self.has_same_commands.get(id) and self.known.level_of(id) >= QUOTAS
                 repeat = encode(Announcement(self.known, None)) if is_alike else data
-                transport.send(route, self._node, id, "", repeat)
+                transport.send(route, self.node, id, "", repeat)
             elif id in self.nodes or self.clients.get(id, 0) >= ANNOUNCED:
-                transport.announce(route, self._node, id, data)
+                transport.announce(route, self.node, id, data)
         transport.flush()
 
     def receive(self, source: str, data: bytes) -> None:
@@ -227,7 +226,7 @@ class Upgrades(Service, Gate):
             self.hear(source, data, self._is_linked)
 
     def _is_linked(self, node: str) -> bool:
-        return node == self._node or self.server.transport.reaches(node)
+        return node == self.node or self.server.transport.reaches(node)
 
     def screen(self, message: Message) -> None:
         """Raise BadInput if a client's message holds a command that some node could not execute."""
@@ -235,7 +234,7 @@ class Upgrades(Service, Gate):
             try:
                 commands = self.machine.recall(command.body)
             except NotUnderstood as error:
-                raise BadInput(f"{error}; upgrade {self._node} first") from None
+                raise BadInput(f"{error}; upgrade {self.node} first") from None
             except BadInput:
                 continue  # garbage, to which every replica gives an error result
             needed = self.machine.inner.level_of(commands)
@@ -268,7 +267,7 @@ class Upgrades(Service, Gate):
             raise error
         server.host.counters["dropped: from a later release"] += 1
         if node not in self._skipped:
-            self._skipped[node] = f"upgrade {self._node}: it cannot read messages of {node}"
+            self._skipped[node] = f"upgrade {self.node}: it cannot read messages of {node}"
             log.warning("%s: %s", self._skipped[node], error)
 
     # --- status -----------------------------------------------------------------------------------

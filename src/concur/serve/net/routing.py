@@ -30,6 +30,7 @@ class Router:
             name + service.route: (service, server.peers)
             for name, server in self.groups.items()
             for service in server.services
+            if service.route
         }
         self._reservations: dict[str, Reservations] = {}
 
@@ -58,7 +59,8 @@ class Router:
         if server is None:
             if found := self._services.get(group):
                 service, peers = found
-                if service is peers or source not in peers.blocked:
+                is_blocked = service is not peers and source in peers.blocked
+                if source in self.directory.nodes and not is_blocked:
                     service.receive(source, bytes(message))
                 return
         elif server.shards is not None and not server.shards.admits(source):

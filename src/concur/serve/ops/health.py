@@ -38,7 +38,6 @@ class Health(Service):
     """Collects the findings of all checks, and logs their changes."""
 
     server: Monitored
-    route = "/health"
 
     def __init__(self, server: Monitored) -> None:
         super().__init__(server)
@@ -87,14 +86,14 @@ class Health(Service):
     def _certificate_findings(self) -> Iterator[Finding]:
         if self.tls is None:
             return
-        node = self.server.config.node
+        node = self.node
         yield from certificate_findings(node, self.tls)
         if len(self.server.nodes) > 1 and canonical_host(node) not in self.tls.certificate.hosts:
             cause = f"the certificate of {node} does not name {node}, so peers refuse new links"
             yield Finding("certificate", "alarm", cause, Remedy.CHECK_CERTIFICATES)
 
     def _unreachable_peers(self) -> Iterator[Finding]:
-        server, node = self.server, self.server.config.node
+        server, node = self.server, self.node
         rejected = server.peers.ignored.keys() - server.peers.conflicts.keys()  # reported there
         for peer, address in server.nodes.items():
             if peer != node and peer not in rejected and not server.transport.reaches(peer):

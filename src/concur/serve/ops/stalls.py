@@ -46,30 +46,26 @@ class Stalls(Service):
         self.server.spawn(self._watch())
 
     def receive(self, source: str, data: bytes) -> None:
-        server = self.server
         _, successor = decode(data, Stall)
-        if source in server.nodes:
-            self._suspect_until_s[source] = env.monotonic() + SUSPECT_S
-            if self._is_started and successor == server.config.node and source == server.leader:
-                server.spawn(claim_leadership(server))
+        self._suspect_until_s[source] = env.monotonic() + SUSPECT_S
+        if self._is_started and successor == self.node and source == self.server.leader:
+            self.server.spawn(claim_leadership(self.server))
 
     def findings(self) -> Iterator[Finding]:
         if self._is_stuck:
-            cause = f"the snapshot of {self.server.config.node} is stuck"
+            cause = f"the snapshot of {self.node} is stuck"
             advice = f"check the volume of {self.server.store.disk}, or replace the node"
             yield Finding("snapshot", "unready" if self._substitutes() else "alarm", cause, advice)
 
     def _substitutes(self) -> list[str]:
         """Return the other members that are known to have no stall, if they are a majority."""
-        server = self.server
         peers = [p for p in self._peers() if self._suspect_until_s.get(p, 0) <= env.monotonic()]
-        return peers if 2 * len(peers) > len(server.members) else []
+        return peers if 2 * len(peers) > len(self.server.members) else []
 
     def _peers(self) -> list[str]:
         """Return the linked members, or none while an earlier release would hide its stalls."""
-        server = self.server
-        members = server.members if server.upgrades.level >= QUOTAS else ()
-        return [p for p in members if p != server.config.node and server.transport.reaches(p)]
+        members = self.server.members if self.server.upgrades.level >= QUOTAS else ()
+        return list(filter(self.reaches, members))
 
     async def _watch(self) -> None:
         last_call = last_saved = 0
@@ -86,7 +82,8 @@ class Stalls(Service):
             share = max(disk_polls / DISK_POLLS, full_polls / FULL_POLLS)
             self._is_stuck = share >= 1
             if share >= ANNOUNCED_SHARE:
-                self._announce(self._successor(stuck_polls) if self._is_stuck else "")
+                successor = self._successor(stuck_polls) if self._is_stuck else ""
+                self.send(encode((1, successor)), *self._peers())
             stuck_polls = stuck_polls + 1 if self._is_stuck else 0
 
     def _successor(self, stuck_polls: int) -> str:
@@ -94,9 +91,3 @@ class Stalls(Service):
         attempt, polls_since = divmod(stuck_polls, HAND_OVER_POLLS)
         substitutes = self._substitutes()
         return substitutes[attempt % len(substitutes)] if substitutes and not polls_since else ""
-
-    def _announce(self, successor: str) -> None:
-        config, transport = self.server.config, self.server.transport
-        for peer in self._peers():
-            transport.send(config.group + self.route, config.node, peer, "", encode((1, successor)))
-        transport.flush()

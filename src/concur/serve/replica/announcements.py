@@ -15,7 +15,6 @@ import math
 from collections.abc import Callable
 
 from concur.parts.leader_liveness import AnnounceCommit
-from concur.serve.interfaces import Core
 from concur.serve.service import Service
 
 SUBSCRIBE = b"subscribe"
@@ -29,16 +28,16 @@ An occasional write is thus announced at once, and heavy load costs 100 announce
 
 
 class Announcements:
-    """One node's subscription, and those of its peers, on the service route `route`.
+    """One node's subscription, and those of its peers, on the route of `service`.
 
     `position` returns numbers that change with the state. The first counts the changes.
     """
 
-    def __init__(self, server: Core, route: str, position: Callable[[], tuple[int, ...]]) -> None:
-        self._server, self._position, self._name = server, position, server.config.node
-        self._route = server.config.group + route
+    def __init__(self, service: Service, position: Callable[[], tuple[int, ...]]) -> None:
+        self._server, self._name, self._send = service.server, service.node, service.send
+        self._position = position
         self._loop = asyncio.get_running_loop()
-        self._supported = server.handles(AnnounceCommit)
+        self._supported = self._server.handles(AnnounceCommit)
         self.subscribers: dict[str, float] = {}
         """The time at which each peer's subscription expires."""
         self._renew_s = -math.inf
@@ -52,13 +51,9 @@ class Announcements:
 
     def subscribe(self) -> bool:
         """Ask for announcements, or renew them. Return whether the protocol has any."""
-        server, now_s = self._server, self._loop.time()
-        if self._supported and now_s >= self._renew_s:
+        if self._supported and (now_s := self._loop.time()) >= self._renew_s:
             self._renew_s = now_s + RENEW_S
-            for peer in server.nodes:
-                if peer != self._name and server.transport.reaches(peer):
-                    server.transport.send(self._route, self._name, peer, "", SUBSCRIBE)
-            server.transport.flush()
+            self._send(SUBSCRIBE, *self._server.nodes)
         return self._supported
 
     def on_subscribe(self, peer: str) -> None:
@@ -103,7 +98,7 @@ class Commits(Service):
 
     def start(self) -> None:
         server, self._started = self.server, True
-        self.announcements = Announcements(server, self.route, lambda: (server.committed.executed,))
+        self.announcements = Announcements(self, lambda: (server.committed.executed,))
 
     def receive(self, source: str, data: bytes) -> None:
         if self._started and data == SUBSCRIBE:

@@ -74,7 +74,6 @@ class Divergence(Service):
         """The Unix time at which all members last agreed."""
         self.mismatches = 0
         """The number of digests that differed from another member's."""
-        self._node = server.config.node
         self._digester = Digester(server.machine, self._on_digest)
         self._scheme, self._no_digest = b"", ""
         self._digests: dict[str, dict[bytes, StateDigest]] = {}  # by node and barrier, oldest first
@@ -91,8 +90,8 @@ class Divergence(Service):
         except Exception as error:  # a user's machine may raise anything
             self._no_digest = f"digest_items() of machine {name} raises {error!r}"
         if self._scheme and self._has_log:
-            slot = server.host.slots[self._node]
-            if self._node in server.topology.universe:
+            slot = server.host.slots[self.node]
+            if self.node in server.topology.universe:
                 slot.node.bind(slot, self._digester.execute)
             server.spawn(self._run())
 
@@ -101,7 +100,7 @@ class Divergence(Service):
 
     def observe(self, id: str, effect: Decide | Observe) -> None:
         """Handle an effect of the node `id` that has become visible."""
-        if id == self._node:
+        if id == self.node:
             self._digester.observe(effect)
 
     # --- barriers ---------------------------------------------------------------------------------
@@ -136,10 +135,10 @@ class Divergence(Service):
             self._hold_snapshots()
             now_s, members = env.monotonic(), () if self.why_off() else server.members
             self._compared_s = {name: self._compared_s.get(name, now_s) for name in members}
-            if self._node not in members or not server.coordinates():
+            if self.node not in members or not server.coordinates():
                 continue
             # Without a leader every member coordinates, and the first one that runs is enough.
-            delay_s = 0 if server.leader == self._node else 2 * members.index(self._node)
+            delay_s = 0 if server.leader == self.node else 2 * members.index(self.node)
             if now_s >= digester.seen_s + self.interval_s + delay_s * INTERVAL_S / POLLS:
                 digester.seen_s = now_s
                 await asyncio.shield(readiness.send_probe(BARRIER + env.random_bytes(16)))
@@ -154,23 +153,19 @@ class Divergence(Service):
         if server.host.failed.done():
             return
         own = StateDigest(server.cluster_id, self._scheme, barrier, digest, min(cost_s, COST_S_MAX))
-        self._record(self._node, own)
-        for peer in server.nodes:
-            self.link_up(peer)
+        self._record(self.node, own)
+        self.send(encode(self._latest(self.node)), *server.nodes)
         self._stop_if_outvoted()
 
     def link_up(self, peer: str) -> None:
         """Send the latest digest, so that a node that has restarted knows of an alarm at once."""
-        server, own = self.server, self._latest(self._node)
-        if own and peer != self._node and peer in server.nodes and server.transport.reaches(peer):
-            route = server.config.group + self.route
-            server.transport.send(route, self._node, peer, "", encode(own))
-            server.transport.flush()
+        if own := self._latest(self.node):
+            self.send(encode(own), peer)
 
     def receive(self, source: str, data: bytes) -> None:
         server, theirs = self.server, _CODEC.decode(data)
         assert isinstance(theirs, StateDigest)
-        if not self._scheme or server.host.failed.done() or source == self._node:
+        if not self._scheme or server.host.failed.done() or source == self.node:
             return
         ours = (theirs.cluster_id, theirs.scheme) == (server.cluster_id, self._scheme)
         if ours and source in server.members:
@@ -194,12 +189,12 @@ class Divergence(Service):
             self._compared_s[name] = self._compared_s[node] = env.monotonic()
             pair = min(name, node), max(name, node)
             (self._differing.discard if name in equal else self._differing.add)(pair)
-            if self._node in pair and FAILED not in (new.digest, others[name]):
-                peer = name if node == self._node else node
+            if self.node in pair and FAILED not in (new.digest, others[name]):
+                peer = name if node == self.node else node
                 (self._opponents.discard if name in equal else self._opponents.add)(peer)
         if differing := ", ".join(sorted(others.keys() - equal)):
             self.mismatches += 1
-            log.error("%s: the state of %s differs from that of %s", self._node, node, differing)
+            log.error("%s: the state of %s differs from that of %s", self.node, node, differing)
         elif {node, *equal}.issuperset(members):
             self.agreed_at_s = env.wall_s()
         self._hold_snapshots()
@@ -209,7 +204,7 @@ class Divergence(Service):
         members = self.server.members
         if not (opponents := ", ".join(sorted(self._opponents.intersection(members)))):
             return ""
-        for barrier, own in reversed(self._digests[self._node].items()):
+        for barrier, own in reversed(self._digests[self.node].items()):
             digests = [digest for name, digest in self._at(barrier).items() if name in members]
             if own.digest != FAILED and 2 * digests.count(own.digest) > len(members):
                 return ""
@@ -229,7 +224,7 @@ class Divergence(Service):
         """Return the digests of the members and of this node at `barrier`."""
         return {
             name: kept[barrier].digest
-            for name in (*self.server.members, self._node)
+            for name in (*self.server.members, self.node)
             if barrier in (kept := self._digests.get(name, {}))
         }
 
@@ -239,7 +234,7 @@ class Divergence(Service):
         A member that is recovering or unreachable does not count. It may have been stopped for its
         own state, and the cluster must not lose more votes than its protocol tolerates.
         """
-        server, own = self.server, self._latest(self._node)
+        server, own = self.server, self._latest(self.node)
         if own is None or own.digest == FAILED:
             return
         members, announced = server.members, server.peers.announced
@@ -270,11 +265,11 @@ class Divergence(Service):
         if late := ", ".join(name for name, at_s in self._compared_s.items() if at_s < since_s):
             yield Finding("digest", "warning", f"the state of {late} has not been compared lately")
         if why := self.why_disputed():
-            cause = f"{self._node} serves no snapshot or backup: {why}"
+            cause = f"{self.node} serves no snapshot or backup: {why}"
             yield Finding("digest", "warning", cause, 'see "Ending an alarm" in the manual')
 
     def alarms(self) -> list[str]:
         """Describe the replicas whose states differ, also for the metrics and etcd's alarms."""
-        current = {*self.server.members, self._node}
+        current = {*self.server.members, self.node}
         pairs = [" and ".join(pair) for pair in sorted(self._differing) if current.issuperset(pair)]
         return [f"the replicas' states differ: {'; '.join(pairs)}"] if pairs else []

@@ -35,7 +35,7 @@ class Marks(Service):
         self._is_running = False
 
     def start(self) -> None:
-        self._is_running = self.server.config.node in self.server.topology.universe
+        self._is_running = self.node in self.server.topology.universe
 
     def replicas(self) -> set[str]:
         """Return the nodes that get the log."""
@@ -43,20 +43,16 @@ class Marks(Service):
 
     def holders(self, mark: int) -> int:
         """Count the replicas that are known to have executed `mark`, and ask the others again."""
-        own = self.server.config.node
-        self._reached[own] = self._own_count()
+        self._reached[self.node] = self._own_count()
         behind = {name for name in self.replicas() if self._reached.get(name, 0) < mark}
         if behind and env.monotonic() >= self._asked_s + ASK_S_MIN:
             self._asked_s = env.monotonic()
-            for peer in sorted(self.replicas() - {own}):
-                self._send(peer, ASK)
+            self.send(ASK, *sorted(self.replicas()))
         return len(self.replicas() - behind)
 
     def receive(self, source: str, data: bytes) -> None:
-        if source not in self.server.nodes:
-            return
         if data == ASK:
-            self._send(source, encode((1, self._own_count())))
+            self.send(encode((1, self._own_count())), source)
         else:
             _, self._reached[source] = decode(data, Answer)
 
@@ -69,9 +65,3 @@ class Marks(Service):
             return 0
         self._commits.announcements.subscribe()  # or a follower would wait for a heartbeat
         return state.shared.watches
-
-    def _send(self, peer: str, data: bytes) -> None:
-        config, transport = self.server.config, self.server.transport
-        if transport.reaches(peer):
-            transport.send(config.group + self.route, config.node, peer, "", data)
-            transport.flush()

@@ -54,7 +54,6 @@ class Retention(Service):
     """Compacts old history, and warns if a limit or the memory cuts the history short."""
 
     server: Monitored
-    route = "/retention"
 
     def __init__(self, server: Monitored, machine: KeepsStore, free: Callable[[], int]) -> None:
         """`free` returns the bytes of the node's memory budget that keys and values leave."""
@@ -68,20 +67,20 @@ class Retention(Service):
     def start(self) -> None:
         server = self.server
         if server.config.node in server.topology.universe:
-            self._node = OwnNode(server, server.upgrades.machine)
+            self._own = OwnNode(server, server.upgrades.machine)
             server.store.on_sync.append(lambda syncs: self._raise_limits())
             server.spawn(self._run())
 
     @property
     def _state(self) -> State:
-        return self._machine.store_of(self._node.state)
+        return self._machine.store_of(self._own.state)
 
     async def _run(self) -> None:
         while True:
             await asyncio.sleep(POLL_S)
             state = self._state
-            if state.limits.history_s and self._node.feature_level >= QUOTAS:
-                self._node.use_level(QUOTAS)  # the age may have come with a backup
+            if state.limits.history_s and self._own.feature_level >= QUOTAS:
+                self._own.use_level(QUOTAS)  # the age may have come with a backup
             if self._samples or not self.server.health.readiness.obstacle():
                 self._raise_limits()
                 self._check(state, env.monotonic())
@@ -131,7 +130,7 @@ class Retention(Service):
     def _propose(self, command: Compact | Retain) -> None:
         async def propose() -> None:
             with suppress(CommandRefused, IndefiniteError):
-                await self._node.propose(command)
+                await self._own.propose(command)
             await asyncio.sleep(POLL_S)  # a follower executes it after the reply
             self._proposing = False
 
@@ -141,7 +140,7 @@ class Retention(Service):
 
     def _warn(self, age_s: int, limit: str, advice: str) -> None:
         cause = (
-            f"the history of {self.server.config.node} covers less than {age_s:,} s because of "
+            f"the history of {self.node} covers less than {age_s:,} s because of "
             f"{limit}, so resumed watches and paged lists may fail"
         )
         finding = Finding("history", "warning", cause, advice)

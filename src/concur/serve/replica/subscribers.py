@@ -84,7 +84,7 @@ class Subscribers(Service):
         self._send(peer)
 
     def receive(self, source: str, data: bytes) -> None:
-        if not self._address or source not in self.server.nodes:
+        if not self._address:
             return
         if data == AGAIN:
             self._outgoing.pop(source, None)
@@ -97,7 +97,7 @@ class Subscribers(Service):
             self._incoming[source] = _Incoming(report.address)
         view = self._incoming.get(source)
         if view is None or view.number != report.number:
-            self._transmit(source, AGAIN)
+            self.send(AGAIN, source)
             return
         view.number += 1
         view.silent = 0
@@ -118,9 +118,7 @@ class Subscribers(Service):
             await asyncio.sleep(REPORT_S)
 
     def _send(self, peer: str) -> None:
-        server = self.server
-        is_up = peer in server.nodes and server.transport.reaches(peer)
-        if not (self._address and is_up and server.upgrades.level >= QUOTAS):
+        if not (self._address and self.reaches(peer) and self.server.upgrades.level >= QUOTAS):
             self._outgoing.pop(peer, None)
             return
         if (stream := self._outgoing.get(peer)) is None:
@@ -130,21 +128,16 @@ class Subscribers(Service):
         topics = [stream.changed.popitem()[0] for _ in range(min(len(stream.changed), CHANGES_MAX))]
         counts = [(topic, self._own.get(topic, 0)) for topic in topics]
         stream.number += 1
-        self._transmit(peer, encode(Report(1, stream.number - 1, self._address, counts)))
+        self.send(encode(Report(1, stream.number - 1, self._address, counts)), peer)
         if len(stream.changed) > len(self._own) + CHANGES_MAX:  # starting again is shorter
             self._outgoing.pop(peer, None)
         if stream.changed:
             stream.is_paused = True
-            server.host.loop.call_later(PAUSE_S, self._resume, peer, stream)
+            self.server.host.loop.call_later(PAUSE_S, self._resume, peer, stream)
 
     def _resume(self, peer: str, stream: _Outgoing) -> None:
         stream.is_paused = False
         self._send(peer)
-
-    def _transmit(self, peer: str, data: bytes) -> None:
-        config, transport = self.server.config, self.server.transport
-        transport.send(config.group + self.route, config.node, peer, "", data)
-        transport.flush()
 
     def _count(self, view: _Incoming, topic: Topic, count: int) -> None:
         is_pattern, name = topic

@@ -45,23 +45,20 @@ class Shards(Service):
         self.server.spawn(self._run())
 
     async def _run(self) -> None:
-        server, transport = self.server, self.server.transport
+        server = self.server
         while True:
             await asyncio.sleep(REPORT_S)
             report = encode(Report(1, why_unready(server.health.current())))
-            for peer in filter(transport.reaches, server.nodes):
+            for peer in filter(self.reaches, server.nodes):
                 if server.upgrades.known.level_of(peer) >= QUOTAS:
-                    transport.send(self.route, server.config.node, peer, "", report, urgent=True)
+                    self.send(report, peer, urgent=True)
                 elif (theirs := server.peers.announced.get(peer)) and not theirs.recovering:
                     self._ready_s[peer] = env.monotonic()  # an earlier release says no more
-            transport.flush()
 
     def receive(self, source: str, data: bytes) -> None:
-        why = decode(data, Report).why
-        if source in self.server.nodes:
-            self._reasons[source] = why[:REASON_LENGTH_MAX]
-            if not why:
-                self._ready_s[source] = env.monotonic()
+        self._reasons[source] = decode(data, Report).why[:REASON_LENGTH_MAX]
+        if not self._reasons[source]:
+            self._ready_s[source] = env.monotonic()
 
     def sizes(self) -> dict[str, int]:
         """Return what this node holds; nothing if it is in no shard."""

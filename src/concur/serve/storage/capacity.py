@@ -102,7 +102,7 @@ class Capacity(Service):
         self._report = Report(1, {}, None) if is_spare else Report(1, scarce, quota)
         if resource in scarce or self._report != before:
             server.upgrades.room.hear(server.config.node, encode(self._report))
-            self._send(*server.nodes, *server.upgrades.clients)
+            self.send(encode(self._report), *server.nodes, *server.upgrades.clients, urgent=True)
 
     @property
     def is_over_quota(self) -> bool:
@@ -114,18 +114,14 @@ class Capacity(Service):
 
     def link_up(self, peer: str) -> None:
         if self._report != Report(1, {}, None):
-            self._send(peer)
+            self.send(encode(self._report), peer, urgent=True)
 
-    def _send(self, *to: str) -> None:
-        server, config, data = self.server, self.server.config, encode(self._report)
-        for id in filter(server.transport.reaches, to):
-            if id in server.nodes or server.upgrades.clients.get(id, 0) >= QUOTAS:
-                server.transport.send(config.group + ROUTE, config.node, id, "", data, urgent=True)
-        server.transport.flush()
+    def reaches(self, peer: str) -> bool:
+        listens = peer in self.server.nodes or self.server.upgrades.clients.get(peer, 0) >= QUOTAS
+        return listens and self.server.transport.reaches(peer)
 
     def receive(self, source: str, data: bytes) -> None:
-        if source in self.server.nodes:
-            self.server.upgrades.room.hear(source, data)
+        self.server.upgrades.room.hear(source, data)
 
     async def _watch(self) -> None:
         while True:
@@ -208,7 +204,7 @@ class Capacity(Service):
         return size
 
     def findings(self) -> Iterator[Finding]:
-        node, (limit, source) = self.server.config.node, self._limit
+        node, (limit, source) = self.node, self._limit
         for peer, resource in self.server.upgrades.room.full():
             if peer != node:
                 cause = f"the {resource} of {peer} is full{REFUSED}"

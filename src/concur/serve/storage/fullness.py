@@ -38,8 +38,6 @@ REST_FACTOR = 5
 class Fullness(Service):
     """The disk space of one group on this node."""
 
-    route = "/space"
-
     def __init__(self, server: Core, capacity: Capacity) -> None:
         super().__init__(server)
         self._capacity = capacity
@@ -69,7 +67,7 @@ class Fullness(Service):
         if self._spare < self._headroom:
             state = "full, so writes that add data are refused" if self._spare <= 0 else "filling"
             cause = (
-                f"the disk of {self.server.config.node} is {state}: {self.server.store.disk} has "
+                f"the disk of {self.node} is {state}: {self.server.store.disk} has "
                 f"{self._free / 1e6:.1f} MB free, and needs "
                 f"{max(self._free - self._spare, 0) / 1e6:.1f} MB"
             )
@@ -150,7 +148,7 @@ class Fullness(Service):
         """Replace the log with a snapshot, and the journal with a checkpoint."""
         host, store = self.server.host, self.server.store
         for path, replica in snapshot_takers(self.server.replica).items():
-            host.receive(replica.id, self.server.config.node, path, TakeSnapshot())
+            host.receive(replica.id, self.node, path, TakeSnapshot())
             await asyncio.sleep(POLL_S)
             while replica.saving and not store.snapshot_error:
                 await asyncio.sleep(POLL_S)

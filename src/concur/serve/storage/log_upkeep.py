@@ -22,8 +22,6 @@ LARGE_BYTES = 128 << 20
 class LogUpkeep(Service):
     """Follows the durable logs of one group on this node."""
 
-    route = "/upkeep"
-
     def start(self) -> None:
         self._held: list[Log[Any]] = []
         self._slice_end_s = 0.0

@@ -39,8 +39,6 @@ POLL_S = 0.25
 class Scrub(Service):
     """Scrubs the storage of one group on this node."""
 
-    route = "/scrub"
-
     def __init__(self, server: Core) -> None:
         super().__init__(server)
         self._scrubs = self._found = 0
@@ -51,9 +49,8 @@ class Scrub(Service):
         self.server.spawn(self._run())
 
     def findings(self) -> Iterator[Finding]:
-        node = self.server.config.node
         for name in self._unmended:
-            cause = f"both copies in {name} of {node} are damaged, so a restart may wipe it"
+            cause = f"both copies in {name} of {self.node} are damaged, so a restart may wipe it"
             yield Finding("damage", "alarm", cause, "check the volume, or replace the node")
 
     def gauges(self) -> Iterator[tuple[str, str, float]]:
@@ -78,7 +75,7 @@ class Scrub(Service):
 
     async def scrub(self) -> None:
         """Check each file once, and start to replace those that are damaged. Raises OSError."""
-        server, store, node = self.server, self.server.store, self.server.config.node
+        server, store, node = self.server, self.server.store, self.node
         for name, written in store.written_files().items():
             is_intact = await self._passes(name, _verify_prefix(store.disk, name, *written))
             if not is_intact and name in store.written_files():

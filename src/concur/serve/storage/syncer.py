@@ -41,8 +41,6 @@ PENDING_BYTES_MAX = 64 << 20
 class Syncer(Service):
     """Runs one group's syncs in the background, one at a time, if its replica has opted in."""
 
-    route = "/sync"
-
     def __init__(self, server: Core) -> None:
         super().__init__(server)
         self._running: Steps | None = None
@@ -57,7 +55,7 @@ class Syncer(Service):
     def start(self) -> None:
         self._host = self.server.host
         self._store = self.server.store
-        self._slot = self._host.slots[self.server.config.node]
+        self._slot = self._host.slots[self.node]
         if Synced in self._slot.node.opts_in_ and self._slot.role.links == "datagram":
             self._is_active = True
             self._worker = env.worker(partial(self._resume_quietly, 0))
