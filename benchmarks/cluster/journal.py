@@ -29,7 +29,8 @@ from concur.messages import Command, encode
 from concur.node import Node
 from concur.protocols.raft import Raft
 from concur.protocols.raft.messages import Entry
-from concur.serve.storage.store import Identity, Store
+from concur.serve.storage.identity import Identity
+from concur.serve.storage.store import Store
 from concur.sessions import Sessions
 
 RECORD_BYTES = 200
@@ -177,7 +178,7 @@ def forks(folder: Path) -> None:
             store.save("r1", SaveSnapshot(snapshot), on_saved)
             took.append((time.perf_counter() - begin) * 1e3)
             while not done:
-                select.select([store.completions_fd], [], [])
+                select.select([store.saver.fd], [], [])
                 store.completed()
         memory = peak_bytes() / 2**20
         print(f"save of {keys:>7,} keys in a process of {memory:4.0f} MiB: {min(took):.1f} ms")

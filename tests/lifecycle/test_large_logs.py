@@ -24,7 +24,7 @@ def test_the_default_limit_on_entries_grows_with_memory(cluster, monkeypatch):
 def test_entries_are_hashed_ahead_and_freed_in_slices():
     marker = bytes(100)
     logs = [Log([(number, marker) for number in range(50)])]
-    store = Mock(logs=lambda: logs[:], bytes_on_disk=log_upkeep.LARGE_BYTES)
+    store = Mock(logs=lambda: logs[:], journal=Mock(size=log_upkeep.LARGE_BYTES))
     replica = Mock(persisted=lambda: {("", "log"): logs[0]})
     upkeep = LogUpkeep(Mock(store=store, replica=replica, spawn=lambda work: work.close()))
     upkeep.start()

@@ -76,7 +76,7 @@ def test_a_replica_takes_no_more_data_once_too_much_is_unsynced(cluster, monkeyp
     monkeypatch.setattr(syncer, "PENDING_BYTES_MAX", 5000)
     follower.process.sync_s = 60.0
     assert sum(timed(site, leader, f"SET a {'x' * 1000}") for _ in range(20)) < 3
-    assert 5000 < follower.process.server.store.pending_bytes < 7000
+    assert 5000 < follower.process.server.store.journal.pending_bytes < 7000
 
 
 def test_storage_that_moves_during_a_sync_acknowledges_nothing(cluster, monkeypatch):

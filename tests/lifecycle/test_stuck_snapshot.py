@@ -11,16 +11,16 @@ from concur.serve.members.preferred_leader import keep_leadership
 from concur.serve.ops.stalls import Stalls
 from concur.serve.pipeline.throttle import HORIZON_S
 from concur.serve.storage import capacity
-from concur.serve.storage.store import Store
+from concur.serve.storage.snapshots import Saver
 from tests.lifecycle.clusters import OK, count, leads
 from tests.lifecycle.clusters import cluster as cluster
 
 
 @pytest.fixture
 def calls(monkeypatch):
-    """For each store, a function that returns the disk call in which its snapshot waits."""
+    """For each saver, a function that returns the disk call in which its snapshot waits."""
     found = {}
-    monkeypatch.setattr(Store, "snapshot_disk_call", property(lambda s: found.get(s, int)()))
+    monkeypatch.setattr(Saver, "disk_call", property(lambda s: found.get(s, int)()))
     return found
 
 
@@ -30,7 +30,7 @@ def severities(host):
 
 def test_a_stuck_leader_is_replaced_and_unready_until_it_recovers(cluster, calls):
     site, leader, *others = cluster
-    calls[leader.process.server.store] = lambda: 1
+    calls[leader.process.server.store.saver] = lambda: 1
     assert site.wait(14, lambda: any(map(leads, others)) and not leads(leader))
     assert severities(leader) == ["unready"]
     assert site.redis(others[0], "SET a 2") == OK
@@ -52,7 +52,7 @@ def test_a_slow_snapshot_or_a_stall_everywhere_moves_nothing(cluster, calls, eve
     site, *hosts = cluster
     campaigns = count(hosts, "campaign")
     for host in hosts if everywhere else hosts[:1]:
-        calls[host.process.server.store] = (lambda: 1) if everywhere else numbers(1).__next__
+        calls[host.process.server.store.saver] = (lambda: 1) if everywhere else numbers(1).__next__
         site.wait(2)
     site.wait(15)
     assert list(map(severities, hosts)) == [["alarm"] * everywhere] * 3
@@ -62,7 +62,7 @@ def test_a_slow_snapshot_or_a_stall_everywhere_moves_nothing(cluster, calls, eve
 def test_a_preferred_leader_does_not_take_over_while_it_is_stuck(cluster, calls):
     site, leader, preferred, other = cluster
     for host in (preferred, other):
-        calls[host.process.server.store] = lambda: 1
+        calls[host.process.server.store.saver] = lambda: 1
     assert site.wait(14, lambda: severities(preferred) == ["alarm"])
     server = preferred.process.server
     server.host.loop.call_soon(server.spawn, keep_leadership(server))

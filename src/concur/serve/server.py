@@ -82,11 +82,11 @@ from concur.serve.storage import snapshots
 from concur.serve.storage.capacity import Capacity
 from concur.serve.storage.disk import Disk, Mismatch
 from concur.serve.storage.fullness import Fullness
-from concur.serve.storage.identity import was_handed
-from concur.serve.storage.layout import NODES
+from concur.serve.storage.identity import Identity, was_handed
+from concur.serve.storage.layout import NODES, SET_ASIDE
 from concur.serve.storage.log_upkeep import LogUpkeep
 from concur.serve.storage.scrub import Scrub
-from concur.serve.storage.store import SET_ASIDE, Identity, Store
+from concur.serve.storage.store import Store
 from concur.serve.storage.syncer import Syncer
 from concur.serve.system.environment import env
 from concur.serve.system.fd_limits import gateway_share, peers_share
@@ -368,17 +368,17 @@ class Server:
     async def _retry_snapshots(self) -> None:
         """Retry a failed snapshot when no sync does: a full log writes nothing until it is cut."""
         while True:
-            failures = self.store.snapshot_failures
+            failures = self.store.saver.failures
             await asyncio.sleep(snapshots.RETRY_S)
-            if self.store.snapshot_error and self.store.snapshot_failures == failures:
-                self.store.retry_snapshot()
+            if self.store.saver.error and self.store.saver.failures == failures:
+                self.store.saver.retry()
 
     async def _start_group(self, tls: ssl.SSLContext | None, clients_max: int) -> None:
         """Start the protocol nodes of this group, and open its listeners."""
         config, store, host, opened = self.config, self.store, self.host, self._opened
         loop = asyncio.get_running_loop()
-        loop.add_reader(store.completions_fd, store.completed)
-        opened.callback(loop.remove_reader, store.completions_fd)
+        loop.add_reader(store.saver.fd, store.completed)
+        opened.callback(loop.remove_reader, store.saver.fd)
         self.spawn(self._retry_snapshots())
         for id, role in self.roles:
             saved = store.snapshots.get(id, {})
@@ -387,7 +387,7 @@ class Server:
                 id, role, self.protocol, self._config_for(role), self.machine, start,
                 store.images.get(id), saved,
             )  # fmt: skip
-            slot.node.bind(slot, parts=store.parts(id))
+            slot.node.bind(slot, parts=partial(store.reader.part, id))
             needs_seed = id in self.topology.universe and "" not in saved
             if self.shards is not None:  # a child node saves a shard's snapshots
                 needs_seed = role.place != "client" and not saved

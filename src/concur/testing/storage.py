@@ -31,16 +31,9 @@ from concur.errors import BadInput, ConcurError
 from concur.logs import Log
 from concur.machines.kv import KeyValue, Put
 from concur.node import Node, change_of, durable
-from concur.serve.storage.disk import SECTOR_BYTES
-from concur.serve.storage.store import (
-    Damaged,
-    Identity,
-    Locked,
-    Mismatch,
-    Missing,
-    Store,
-    SyncFailed,
-)
+from concur.serve.storage.disk import SECTOR_BYTES, Damaged, Locked, Mismatch, Missing, SyncFailed
+from concur.serve.storage.identity import Identity
+from concur.serve.storage.store import Store
 from concur.sessions import Sessions
 from concur.testing.checks.steps import same
 from concur.testing.checks.subject import CheckFailed, select_checks
@@ -162,7 +155,7 @@ class StoreModel:
             self.requested += 1
             self.save(self.requested)
         else:
-            store.compact()
+            store.journal.compact()
 
     def save(self, index: int) -> None:
         store = self.store

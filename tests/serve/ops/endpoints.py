@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from concur.base import Protocol
@@ -31,12 +32,10 @@ class Transport:
 
 
 class Store:
-    bytes_on_disk = 2_000_000
-    segments = 2
+    journal = SimpleNamespace(size=2_000_000, segments=2)
+    saver = SimpleNamespace(error="", failures=0)
     snapshot_bytes = 1_000_000
     set_aside_bytes = 3_000_000
-    snapshot_error = ""
-    snapshot_failures = 0
 
 
 class InMemoryServers:

@@ -26,7 +26,7 @@ from concur.serve.ops.switching import switch
 from concur.serve.replica import digests, divergence
 from concur.serve.replica.digests import BARRIER, Digester
 from concur.serve.replica.divergence import StateDigest
-from concur.serve.storage.store import SET_ASIDE
+from concur.serve.storage.layout import SET_ASIDE
 from concur.serve.system.environment import env
 from concur.sessions import Sessions, opening
 from concur.values import Map

@@ -14,8 +14,8 @@ from concur.machines.kv import Get, Put
 from concur.protocols import all_protocols
 from concur.protocols.unreplicated import Unreplicated
 from concur.serve.client import AsyncClient
+from concur.serve.storage.disk import Damaged
 from concur.serve.storage.sectors import BLANK
-from concur.serve.storage.store import Damaged
 from tests.scale import scaled
 from tests.serve.servers import Nodes, nodes
 from tests.serve.storage.damage import runs

@@ -67,7 +67,7 @@ def test_a_low_disk_keeps_no_large_entries_for_lagging_replicas(tmp_path, monkey
             for _ in range(15):
                 await cluster.ask(Put("key", VALUE))
             monkeypatch.setattr(env, "disk_space", lambda directory: (1 << 40, 0))
-            await async_until(lambda: cluster["a"].store.bytes_on_disk < MIB)
+            await async_until(lambda: cluster["a"].store.journal.size < MIB)
 
     play(scenario)
 

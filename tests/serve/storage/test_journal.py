@@ -467,4 +467,4 @@ def test_a_checkpoint_of_many_groups_is_recovered(monkeypatch: pytest.MonkeyPatc
         again.recover()
         again.begin()
         assert again.images == one.images
-    assert again._groups - again._first > 3
+    assert again.groups - again._first > 3

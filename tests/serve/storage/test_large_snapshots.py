@@ -41,10 +41,10 @@ def test_a_lent_snapshot_that_is_not_saved_is_replaced(
                     await client.propose(Put("x", 2))
                     server.host.receive("r1", "r1", "", TakeSnapshot())
                     await async_until(lambda: server.host.counters["snapshots"] == 3)
-            assert server.store.snapshot_failures == 1
+            assert server.store.saver.failures == 1
             assert [each.machine for each in (node.saved, *node.saving)] == [OnDisk()] * 2
             assert node.log.base.index == base
-            server.store.retry_snapshot()
+            server.store.saver.retry()
             await async_until(lambda: node.log.base.index > base)
             await cluster.crash("r1")
             await cluster.start("r1")

@@ -14,8 +14,8 @@ from concur.parts.transfer import TakeSnapshot
 from concur.serve.lifecycle import witness
 from concur.serve.lifecycle.remedies import Outdated, Remedy
 from concur.serve.lifecycle.witness import Witness
-from concur.serve.storage.disk import Displaced
-from concur.serve.storage.store import Store, SyncFailed
+from concur.serve.storage.disk import Displaced, SyncFailed
+from concur.serve.storage.store import Store
 from concur.testing.storage import IDENTITY, KINDS, MACHINE
 from tests.cli.helpers import concur
 from tests.polling import async_until
@@ -38,7 +38,7 @@ MOVES = {
 
 
 def write(store):
-    store._journal.dirty = True
+    store.journal.dirty = True
     store.sync()
 
 

@@ -18,8 +18,9 @@ from concur.protocols.raft.messages import Entry
 from concur.protocols.raft.replica import Replica
 from concur.serve.storage.copies import doubled, has_damaged_copy
 from concur.serve.storage.disk import Damaged, Disk
+from concur.serve.storage.identity import Identity
 from concur.serve.storage.sectors import BLANK
-from concur.serve.storage.store import Identity, Store
+from concur.serve.storage.store import Store
 from tests.scale import scaled
 from tests.serve.storage.damage import overwrite
 
@@ -181,5 +182,5 @@ def test_a_long_file_of_an_earlier_release_has_no_damaged_copy():
 def test_the_scrub_gets_every_file_that_a_restart_needs(tmp_path):
     write(tmp_path)
     with opened(tmp_path, segment_bytes_max=1 << 16) as store:
-        assert any(store.segments == 2 for _ in store.rewrite_journal())
-        assert {*store.written_files()} == {path.name for path in tmp_path.glob("*-0000*")}
+        assert any(store.journal.segments == 2 for _ in store.rewrite_journal())
+        assert {*store.journal.written_files()} == {path.name for path in tmp_path.glob("*-0000*")}

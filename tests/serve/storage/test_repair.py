@@ -69,7 +69,9 @@ def test_a_pattern_of_damage_recovers_or_says_why_not(pattern, tmp_path):
             servers = [await cluster.start(name) for name in NAMES]
             if not (lost := set.intersection(*hit)):
                 await assert_whole(cluster, tmp_path)
-                await async_until(lambda: not any(each.store.is_under_repair for each in servers))
+                await async_until(
+                    lambda: not any(each.store.journal.is_under_repair for each in servers)
+                )
                 return
             await async_until(
                 lambda: all(why(each).count("no intact copy") == 2 for each in servers)

@@ -30,7 +30,7 @@ def test_a_failed_snapshot_is_replaced_although_nothing_is_written(tmp_path, mon
             with monkeypatch.context() as patch:
                 patch.setattr(snapshots, "snapshot_pieces", no_space)
                 server.host.receive("a", "a", "", TakeSnapshot())
-                await async_until(lambda: server.store.snapshot_failures)
+                await async_until(lambda: server.store.saver.failures)
             await async_until(
                 lambda: server.replica_status().snapshot_index == server.replica.executed
             )

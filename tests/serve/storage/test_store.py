@@ -28,16 +28,9 @@ from concur.node import Node
 from concur.protocols.viewstamped_replication import ViewstampedReplicationOnDisk
 from concur.serve.storage import disk as disks
 from concur.serve.storage import snapshots
-from concur.serve.storage.disk import LOCK, Disk
-from concur.serve.storage.store import (
-    Damaged,
-    Identity,
-    Locked,
-    Mismatch,
-    Missing,
-    Store,
-    SyncFailed,
-)
+from concur.serve.storage.disk import LOCK, Damaged, Disk, Locked, Mismatch, Missing, SyncFailed
+from concur.serve.storage.identity import Identity
+from concur.serve.storage.store import Store
 from concur.sessions import Sessions
 from concur.stepping.cluster import Cluster, NodeSlot
 from concur.testing.storage import SampleNode, same, snapshot_at
@@ -56,7 +49,9 @@ from pathlib import Path
 from concur.effects import Change, Persist, SaveSnapshot, Snapshot
 from concur.machines.kv import KeyValue
 from concur.node import Node, durable
-from concur.serve.storage.store import Identity, Locked, Store
+from concur.serve.storage.identity import Identity
+from concur.serve.storage.disk import Locked
+from concur.serve.storage.store import Store
 from concur.sessions import Sessions
 
 class Term(Node):
@@ -79,7 +74,7 @@ def term(number: int) -> Persist:
 
 def wait(store: Store) -> None:
     """Until a snapshot is saved, or could not be."""
-    assert select.select([store.completions_fd], [], [], WAIT_S)[0], "nothing was completed"
+    assert select.select([store.saver.fd], [], [], WAIT_S)[0], "nothing was completed"
     store.completed()
 
 
@@ -537,7 +532,7 @@ def test_the_snapshot_child_runs_no_exit_handlers(tmp_path: Path) -> None:
         "try:\n"
         "    print('once')\n"
         "    store.save('r1', SaveSnapshot(snapshot), lambda: print('done'))\n"
-        "    select.select([store.completions_fd], [], [])\n"
+        "    select.select([store.saver.fd], [], [])\n"
         "    store.completed()\n"
         "finally: print('finally')\n"
     )
@@ -634,7 +629,7 @@ def test_an_orphaned_child_cannot_publish_its_snapshot(directory: Path, tmp_path
     store = until(lambda: open_store(directory), ignoring=(OSError, Locked))
     with open(fifo, "wb"):
         pass
-    assert select.select([orphan.completions_fd], [], [], WAIT_S)[0]
+    assert select.select([orphan.saver.fd], [], [], WAIT_S)[0]
     assert not list(directory.glob("snapshot-*"))
     assert store.snapshots == {"r1": {}}
     store.close()

@@ -18,8 +18,8 @@ from concur.serve.members.description import Description
 from concur.serve.ops.readiness import Readiness
 from concur.serve.replica.divergence import Divergence
 from concur.serve.storage import layout
+from concur.serve.storage.identity import Identity
 from concur.serve.storage.snapshots import Job, Output, Saver
-from concur.serve.storage.store import Identity
 from concur.serve.system.environment import env
 
 CATCH_UP_S_MAX = 10.0

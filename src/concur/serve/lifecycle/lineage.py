@@ -294,6 +294,6 @@ class Lineage(Service):
 
     def _storing(self, record: Record) -> Steps:
         record = replace(record, marks=dict(self.marks))
-        self.server.store.check_in_place()  # the directory may hold other storage by now
+        self.server.store.journal.check_in_place()  # the directory may hold other storage by now
         yield partial(_FILE.write, self.server.store.disk, record)
         self.record = record

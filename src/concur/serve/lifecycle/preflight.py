@@ -14,7 +14,7 @@ from concur.serve.config import NodeConfig, check_sharing
 from concur.serve.members.topology import processes
 from concur.serve.net.tls import check_exposure
 from concur.serve.shards.layout import check_layout, full_name
-from concur.serve.storage.store import Identity
+from concur.serve.storage.identity import Identity
 
 if TYPE_CHECKING:
     from concur.machines.coordination.machine import KeepsStore

@@ -192,7 +192,7 @@ class Upgrades(Service, Gate):
     def _prefers_short_snapshots(self) -> bool:
         """Return whether a large coordination store has no earlier release to go back to."""
         store, own = self.server.store, self.known.releases[self.node]
-        is_large = store.bytes_on_disk + store.snapshot_bytes >= LARGE_BYTES
+        is_large = store.journal.size + store.snapshot_bytes >= LARGE_BYTES
         return is_large and not own.since_ms and isinstance(self.machine.inner, KeepsStore)
 
     # --- peers and clients ------------------------------------------------------------------------

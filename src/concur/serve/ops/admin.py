@@ -195,7 +195,7 @@ class Admin:
             "is_leader": status.leads,
             "uptime_s": round((env.uptime_ns() - host.started_ns) * 1e-9, 3),
             "snapshot": status.snapshot_index,
-            "snapshot_error": server.store.snapshot_error,
+            "snapshot_error": server.store.saver.error,
             "syncs": host.counters["syncs"],
             **{
                 f"sync_ms_p{name}": None if value is None else round(value * 1000, 3)
@@ -243,9 +243,9 @@ class Admin:
             except BadInput as error:
                 return Response.error(503, str(error))
         wanted, store = node.executed, self.server.store
-        failures = store.snapshot_failures
-        if store.snapshot_error:
-            store.retry_snapshot()
+        failures = store.saver.failures
+        if store.saver.error:
+            store.saver.retry()
         host.receive(id, id, "", TakeSnapshot())
         until = env.monotonic() + SNAPSHOT_S_MAX
         while env.monotonic() < until:
@@ -253,8 +253,8 @@ class Admin:
             if wanted <= saved:
                 confirmed = {"upgraded": True} if upgrade == "1" else {}
                 return Response.json(200, {"outcome": "ok", "snapshot": saved} | confirmed)
-            if store.snapshot_failures > failures:
-                return Response.error(503, f"the snapshot was not saved: {store.snapshot_error}")
+            if store.saver.failures > failures:
+                return Response.error(503, f"the snapshot was not saved: {store.saver.error}")
             if host.failed.done():
                 break
             await asyncio.sleep(POLL_S)

@@ -135,12 +135,12 @@ class NodeCollector(Collector):
 
     def _storage(self) -> Iterator[Metric]:
         store = self.server.store
-        yield _gauge("journal_bytes", "Size of the journal on disk.", store.bytes_on_disk)
-        yield _gauge("journal_segments", "Segment files of the journal.", store.segments)
+        yield _gauge("journal_bytes", "Size of the journal on disk.", store.journal.size)
+        yield _gauge("journal_segments", "Segment files of the journal.", store.journal.segments)
         yield _gauge("snapshot_bytes", "Size of the last saved snapshot.", store.snapshot_bytes)
         yield _gauge("snapshot_bytes_max", "Size limit of a snapshot.", SNAPSHOT_BYTES_MAX)
         failures = "Failed attempts to save a snapshot."
-        yield _counter("snapshot_failures", failures, store.snapshot_failures)
+        yield _counter("snapshot_failures", failures, store.saver.failures)
         yield _gauge("set_aside_bytes", "Size of damaged files set aside.", store.set_aside_bytes)
 
     def _network(self) -> Iterator[Metric]:

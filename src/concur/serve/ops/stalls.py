@@ -72,7 +72,7 @@ class Stalls(Service):
         disk_polls = full_polls = stuck_polls = 0
         while True:
             await asyncio.sleep(POLL_S)
-            call = self.server.store.snapshot_disk_call
+            call = self.server.store.saver.disk_call
             logs = snapshot_takers(self.server.replica).values()
             saved = sum(log.saved.index for log in logs if log.saved)
             is_full = any(log.log_used() >= 1 for log in logs)

@@ -152,10 +152,10 @@ class Capacity(Service):
             self.report(LOG, left)
 
     def _on_sync(self, syncs: int) -> None:
-        if self.server.store.is_saving or self._rooms.get(LOG) != AMPLE_BYTES:
+        if self.server.store.saver.has_jobs or self._rooms.get(LOG) != AMPLE_BYTES:
             self._measure_log()
         step = max(STEP_BYTES, (self._budget - self._total) // EXPANSION_MAX)
-        grown = abs(self.server.store.bytes_on_disk - self._journal_bytes)
+        grown = abs(self.server.store.journal.size - self._journal_bytes)
         if grown > step or self.lacks_memory:
             self.server.host.loop.call_soon(self.measure)  # once the commands have been executed
         elif self.used and self.server.upgrades.used >= QUOTAS:
@@ -172,7 +172,7 @@ class Capacity(Service):
         server, limit, machine = self.server, self._limit[0], self.server.upgrades.machine.inner
         left = limit - BASE_BYTES - min(LOG_BYTES, limit // 3)
         self._budget = max(left, limit // 8) // STATE_COPIES
-        self._journal_bytes, memory = server.store.bytes_on_disk, None
+        self._journal_bytes, memory = server.store.journal.size, None
         if server.shards is None and server.config.node in server.topology.universe:
             memory, self.used, self.quota = machine.footprint(server.committed.machine_state)
         if isinstance(machine, Redis) and server.upgrades.used < QUOTAS:

@@ -9,7 +9,7 @@ node sees it.
 
 import inspect
 import typing
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from types import UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 
@@ -122,45 +122,21 @@ def encode_state(place: str, image: Image) -> Iterator[tuple[Persist, bytes]]:
     The caller must not modify the dict until the iterator is exhausted. Its values are immutable.
     """
     for (path, field), value in image.items():
-        if type(value) is Log:
-            deltas = _log_deltas(value)
-        elif type(value) is Map:
-            deltas = _map_deltas(value)
-        else:
-            deltas = iter((value,))
-        count = 1
-        try:
-            delta = next(deltas)
-            while True:
-                persist = Persist((Change(path, field, delta),))
-                data = encode_record(place, persist)
-                count = count * 2 if len(data) < CHUNK_BYTES // 2 else count
-                count = max(1, count // 2) if len(data) > CHUNK_BYTES else count
-                yield persist, data
-                delta = deltas.send(count) if isinstance(deltas, Generator) else next(deltas)
-        except StopIteration:
-            continue
-
-
-def _log_deltas(log: Log[Any]) -> Iterator[Any]:
-    """Yield deltas that rebuild `log`. The caller sends the number of entries for the next one."""
-    first = log.since(log.base.index, 1)
-    count = yield LogDelta(log.base, log.base.index, first)
-    at = log.base.index + len(first)
-    while at < log.last_index:
-        part = log.since(at, count or 1)
-        count = yield LogDelta(None, at, part)
-        at += len(part)
-
-
-def _map_deltas(map_: Map[Any, Any]) -> Iterator[Any]:
-    items = map_.items()
-    count = yield MapDelta(tuple(items[:1]), ())
-    at = 1
-    while at < len(items):
-        part = items[at : at + (count or 1)]
-        count = yield MapDelta(tuple(part), ())
-        at += len(part)
+        items = value.items() if type(value) is Map else ()
+        length = len(value) if type(value) in (Log, Map) else 0
+        delta, at, count = value, 0, 1
+        while at < max(length, 1):  # an empty collection needs a record too
+            if type(value) is Log:
+                index = value.base.index + at
+                delta = LogDelta(None if at else value.base, index, value.since(index, count))
+            elif type(value) is Map:
+                delta = MapDelta(tuple(items[at : at + count]), ())
+            persist = Persist((Change(path, field, delta),))
+            data = encode_record(place, persist)
+            yield persist, data
+            at += count
+            count = count * 2 if len(data) < CHUNK_BYTES // 2 else count
+            count = max(1, count // 2) if len(data) > CHUNK_BYTES else count
 
 
 def _annotation(kind: type, field: str) -> Any:

@@ -20,6 +20,7 @@ from concur.serve.ops.findings import Finding
 from concur.serve.service import Service
 from concur.serve.storage.capacity import Capacity
 from concur.serve.storage.disk import SyncFailed
+from concur.serve.storage.scrub import rewrite_journal
 from concur.serve.system.environment import env
 
 POLL_S = 0.25
@@ -79,17 +80,17 @@ class Fullness(Service):
         server = self.server
         while not server.host.failed.done():
             try:
-                server.store.check_in_place()  # an idle node never syncs
+                server.store.journal.check_in_place()  # an idle node never syncs
             except SyncFailed as error:
                 server.halt(error)
                 return
             if self._is_low:
-                server.store.close_unread()
+                server.store.reader.close_unread()
             self._measure()
             await asyncio.sleep(POLL_S)
 
     def _on_sync(self, syncs: int) -> None:
-        if self.server.store.bytes_on_disk not in self._measured:
+        if self.server.store.journal.size not in self._measured:
             self._measure()
 
     def _measure(self) -> None:
@@ -113,13 +114,13 @@ class Fullness(Service):
             change = min(lacking, obtainable, RESERVE_STEP_BYTES)
             disk.reserve.adjust(max(change, -RESERVE_STEP_BYTES))
         step = max(unit // 4, min(self._spare, usage.journal) // 8)
-        self._measured = range(store.bytes_on_disk, store.bytes_on_disk + step)
+        self._measured = range(store.journal.size, store.journal.size + step)
         for replica in snapshot_takers(server.replica).values():
             replica.limit_tail(max(self._spare // TAIL_SHARE, unit // 4))
         room = (self._spare + self._headroom // 2) // JOURNAL_COPIES
         if self._spare <= 0:
             room = 0
-            store.compact()  # deletes, probes and some reads still go through the journal
+            store.journal.compact()  # deletes, probes and some reads still go through it
         self._capacity.report("disk", room)
 
     # --- freeing space ----------------------------------------------------------------------------
@@ -130,14 +131,14 @@ class Fullness(Service):
         size, covered, due_s = 0, 0, 0.0  # as of the last compaction
         while not server.host.failed.done():
             await asyncio.sleep(POLL_S)
-            is_urgent = store.bytes_on_disk - size > max(self._spare // JOURNAL_COPIES, unit)
-            is_worthwhile = store.bytes_on_disk + store.snapshot_bytes > unit // 2
+            is_urgent = store.journal.size - size > max(self._spare // JOURNAL_COPIES, unit)
+            is_worthwhile = store.journal.size + store.snapshot_bytes > unit // 2
             if is_urgent or (self._is_low and is_worthwhile and env.monotonic() >= due_s):
                 executed = sum(each.executed for each in snapshot_takers(server.replica).values())
                 if is_urgent or executed != covered:
                     began_s = env.monotonic()
                     await self._compact()
-                    size, covered = store.bytes_on_disk, executed
+                    size, covered = store.journal.size, executed
                     due_s = began_s + REST_FACTOR * (env.monotonic() - began_s)
 
     @property
@@ -150,8 +151,6 @@ class Fullness(Service):
         for path, replica in snapshot_takers(self.server.replica).items():
             host.receive(replica.id, self.node, path, TakeSnapshot())
             await asyncio.sleep(POLL_S)
-            while replica.saving and not store.snapshot_error:
+            while replica.saving and not store.saver.error:
                 await asyncio.sleep(POLL_S)
-        steps = store.rewrite_journal()
-        while not host.failed.done() and next(steps, False):
-            await asyncio.sleep(0)
+        await rewrite_journal(self.server)

@@ -195,9 +195,7 @@ def read(disk: Disk, identity: Identity) -> Record | None:
     Raises Mismatch if it does not match `identity`, and Damaged if it is corrupt.
     """
     record = load(disk)
-    if record is None:
-        return None
-    for field in () if _is_waiting(record) else identity.__struct_fields__:
+    for field in () if record is None or _is_waiting(record) else identity.__struct_fields__:
         expected, stored = getattr(identity, field), getattr(record, field)
         if expected != stored:
             raise Mismatch(f"{disk}: is storage of {field} {stored!r}, expected {expected!r}")

@@ -109,16 +109,15 @@ class Head(msgspec.Struct, frozen=True, array_like=True):
 _decode_head = msgspec.msgpack.Decoder(Head).decode
 
 
-class Segment:
+class Segment(msgspec.Struct):
     """A segment as read from disk: its head, its other items, and any damage found."""
 
-    def __init__(self, name: str, number: int) -> None:
-        self.name = name
-        self.number = number
-        self.head: Head | None = None
-        self.groups = 0
-        self.items: list[tuple[int, memoryview]] = []
-        self.damage = ""
+    name: str
+    number: int
+    head: Head | None = None
+    groups: int = 0
+    items: list[tuple[int, memoryview]] = []
+    damage: str = ""
 
     def has_item(self, wanted: int) -> bool:
         return any(kind == wanted for kind, _ in self.items)
@@ -163,7 +162,7 @@ class Journal:
         self._name = ""
         self._number = 0
         self._follows = 0
-        self._groups = 0  # counted over all segments
+        self.groups = 0  # the durable ones in all segments that the journal has ever had
         self._first = 0  # the number of the newest segment's first group
         self._at = 0
         self._tail = b""  # the last sector that was written, which ends at `_at`
@@ -178,11 +177,10 @@ class Journal:
         With `repair`, a damaged entry whose outline is intact becomes a placeholder.
         """
         read = partial(self._read, format=format, repair=repair and format == FORMAT)
-        names = [name for name in self.disk.names() if _NAME.fullmatch(name)]
-        self.old = {name: self.disk.size(name) for name in names}
-        if not names:
-            raise Damaged(f"{self.disk}: the journal is missing; {ADVICE}")
-        numbers = {int(name[8:20]): name for name in names}
+        self.old = {n: self.disk.size(n) for n in self.disk.names() if _NAME.fullmatch(n)}
+        if not self.old:
+            raise self._damaged("the journal is missing")
+        numbers = {int(name[8:20]): name for name in self.old}
         self._number = max(numbers)
         unread = sorted(numbers)
         segment = read(numbers[unread.pop()])
@@ -193,27 +191,28 @@ class Journal:
         after = -1  # the group count that the following segment expects
         while True:
             if segment.damage:
-                raise Damaged(f"{self.disk}: {segment.damage}; {ADVICE}")
+                raise self._damaged(segment.damage)
             head = segment.head
             if head is None or (after >= 0 and head.groups + segment.groups != after):
-                raise Damaged(f"{self.disk}: {segment.name} is incomplete; {ADVICE}")
+                raise self._damaged(f"{segment.name} is incomplete")
             chain.append(segment)
             if segment.has_item(_CHECKPOINT_END):
                 break
             if head.follows not in numbers or head.follows >= segment.number:
-                raise Damaged(
-                    f"{self.disk}: the segment before {segment.name} is missing; {ADVICE}"
-                )
+                raise self._damaged(f"the segment before {segment.name} is missing")
             after = head.groups
             segment = read(numbers[head.follows])
         newest = chain[0].head
         assert newest is not None
         if chain[0].has_item(_FULL) and chain[0].number + 1 not in numbers:
-            raise Damaged(f"{self.disk}: the segment after {chain[0].name} is missing; {ADVICE}")
-        self._groups = newest.groups + chain[0].groups
+            raise self._damaged(f"the segment after {chain[0].name} is missing")
+        self.groups = newest.groups + chain[0].groups
         self._first = newest.groups
         self._follows = chain[0].number
         self._replay_chain(chain[::-1])
+
+    def _damaged(self, what: str) -> Damaged:
+        return Damaged(f"{self.disk}: {what}; {ADVICE}")
 
     def salvage(self, format: int = FORMAT) -> None:
         """Replay from the newest intact checkpoint, if any, up to the first damage or gap.
@@ -485,11 +484,6 @@ class Journal:
         return self._at + sum(self.old.values())
 
     @property
-    def groups(self) -> int:
-        """The number of durable groups in all segments that the journal has ever had."""
-        return self._groups
-
-    @property
     def segments(self) -> int:
         return len(self.old) + 1
 
@@ -499,7 +493,7 @@ class Journal:
         items, self._items, self.dirty, self.pending_bytes = self._items, [], False, 0
         outline, self._outline = self._outline, []
         disk, at = self.disk, self._at
-        seed = checksum_seed(self._key, self._number, self._groups - self._first, at)
+        seed = checksum_seed(self._key, self._number, self.groups - self._first, at)
         group = (yield from seal_steps(items, seed)) if is_large else seal(items, seed)
         del items  # free them before the sync
         end = at + len(group)
@@ -513,7 +507,7 @@ class Journal:
         yield partial(disk.sync, self._file)
         self.check_in_place(name)
         self._at, self._tail = end, bytes(group[-SECTOR_BYTES:])
-        self._groups += 1
+        self.groups += 1
         self._hash.update(group)
         if self._outlines is not None:
             self._outlines.add(at, outline)
@@ -557,9 +551,9 @@ class Journal:
         self._file, self._next_file = self._next_file, -1
         self._name = _segment_name(self._number)
         self._at, self._tail, self._reserved = 0, b"", self.disk.reserve_bytes
-        self._first = self._groups
+        self._first = self.groups
         self._full = False
-        head = encode(Head(FORMAT, self._number, self._follows, self._groups))
+        head = encode(Head(FORMAT, self._number, self._follows, self.groups))
         self._items[:0] = (_pack_item(len(head), _HEAD), head)
         self._hash.reset()
         if self.fields.repairable:

@@ -43,7 +43,7 @@ class LogUpkeep(Service):
     def _steps(self) -> Steps[None]:
         older, self._held = self._held, []
         logs: list[Log[Any]] = []
-        if self.server.store.bytes_on_disk >= LARGE_BYTES:
+        if self.server.store.journal.size >= LARGE_BYTES:
             logs = [each for each in self.server.replica.persisted().values() if type(each) is Log]
             # The journal has its own logs of the same entries, and may be the last to drop them.
             self._held = logs + self.server.store.logs()

@@ -59,11 +59,11 @@ class Scrub(Service):
 
     async def _run(self) -> None:
         server, store = self.server, self.server.store
-        if (had_placeholders := store.is_under_repair) or store.damage:
+        if (had_placeholders := store.journal.is_under_repair) or store.damage:
             while damage_of(server.replica) or not server.replica.executed:
                 await asyncio.sleep(POLL_S)
             if had_placeholders:
-                await self._rewrite_journal()  # so that earlier releases can open it again
+                await rewrite_journal(server)  # so that earlier releases can open it again
         else:
             await asyncio.sleep(FIRST_S)
         while True:
@@ -76,11 +76,11 @@ class Scrub(Service):
     async def scrub(self) -> None:
         """Check each file once, and start to replace those that are damaged. Raises OSError."""
         server, store, node = self.server, self.server.store, self.node
-        for name, written in store.written_files().items():
+        for name, written in store.journal.written_files().items():
             is_intact = await self._passes(name, _verify_prefix(store.disk, name, *written))
-            if not is_intact and name in store.written_files():
+            if not is_intact and name in store.journal.written_files():
                 self._report(name)
-                await self._rewrite_journal()
+                await rewrite_journal(server)
         for path, replica in snapshot_takers(server.replica).items():
             if name := store.saved_name(node, path):
                 is_intact = await self._passes(name, snapshots.verify_steps(store.disk, name))
@@ -113,8 +113,8 @@ class Scrub(Service):
     async def _passes(self, name: str, steps: Iterator[bool]) -> bool:
         """Run the `steps` that verify a file in a thread, and return whether it is intact."""
         try:
-            await env.in_thread(partial(self.server.store.disk.evict, name))
-            while await env.in_thread(partial(next, steps, False)):
+            await env.in_thread(self.server.store.disk.evict, name)
+            while await env.in_thread(next, steps, False):
                 await asyncio.sleep(REST_S)
         except Damaged:
             return False
@@ -128,10 +128,12 @@ class Scrub(Service):
         self._found += 1
         log.error("%s: %s is damaged, and is being rewritten", self.server.store.disk, name)
 
-    async def _rewrite_journal(self) -> None:
-        steps = self.server.store.rewrite_journal()
-        while not self.server.host.failed.done() and next(steps, False):
-            await asyncio.sleep(0)
+
+async def rewrite_journal(server: Core) -> None:
+    """Replace the journal with a checkpoint, and let the event loop run between its syncs."""
+    steps = server.store.rewrite_journal()
+    while not server.host.failed.done() and next(steps, False):
+        await asyncio.sleep(0)
 
 
 def unrepaired(server: Core) -> Finding | None:

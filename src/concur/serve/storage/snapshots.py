@@ -245,9 +245,8 @@ class Saver:
     Not thread-safe. When `fd` becomes readable, call `completed` to collect the finished jobs.
     """
 
-    def __init__(self, disk: Disk, clock: Callable[[], float] | None = None) -> None:
+    def __init__(self, disk: Disk) -> None:
         self.disk = disk
-        self.clock = clock or env.monotonic
         self.fd, self._wake_fd = os.pipe()
         os.set_blocking(self.fd, False)
         self._queue: deque[Job] = deque()
@@ -266,17 +265,23 @@ class Saver:
 
     @property
     def disk_call(self) -> int:
+        """A number for the call to the disk in which a snapshot waits, or 0 if it is in none."""
         return self._disk_call[0] if self._busy else 0
 
     def save(self, job: Job) -> None:
         self._queue.append(job)
         self.start()
 
+    def retry(self) -> None:
+        """Try a failed snapshot again now, without waiting for the retry delay."""
+        self.retry_at = None
+        self.start()
+
     def start(self) -> None:
         """Start the next job, unless one is running or the retry delay has not elapsed."""
         if self._busy or not self._queue:
             return
-        if self.retry_at is not None and self.clock() < self.retry_at:
+        if self.retry_at is not None and env.monotonic() < self.retry_at:
             return
         self.retry_at = None
         self._busy = True
@@ -323,7 +328,7 @@ class Saver:
                 )  # fmt: skip
                 with contextlib.suppress(OSError):
                     self.disk.remove(f"{job.name}.part")
-                self.retry_at = self.clock() + RETRY_S
+                self.retry_at = env.monotonic() + RETRY_S
                 if job.encode is None and job.lost is not None:
                     self._queue.popleft()
                     job.lost()
@@ -395,10 +400,8 @@ class Saver:
 
     def _read_result(self, read_fd: int) -> None:
         """Read the child's result from the pipe until it is closed. Runs in its own thread."""
-        result = b""
-        while part := os.read(read_fd, 4096):
-            result += part
-        os.close(read_fd)
+        with open(read_fd, "rb", buffering=0) as pipe:
+            result = pipe.readall()
         if sys.platform == "linux":  # exiting can be slow, so wait here and not in the event loop
             with contextlib.suppress(ChildProcessError):
                 os.waitid(os.P_PID, self._child, os.WEXITED | os.WNOWAIT)
@@ -457,12 +460,8 @@ def newest(disk: Disk, without: Container[str] = ()) -> dict[tuple[str, str], in
 
 def remove_older(disk: Disk, keep: dict[tuple[str, str], int]) -> None:
     """Remove every snapshot whose index is below the one in `keep` for its (slot, path)."""
-    older = []
-    for name in disk.names():
-        owner = parse_name(name)
-        if owner is not None and owner[2] < keep.get(owner[:2], 0):
-            older.append(name)
-    disk.discard(older)
+    owners = {name: owner for name in disk.names() if (owner := parse_name(name))}
+    disk.discard([name for name, owner in owners.items() if owner[2] < keep.get(owner[:2], 0)])
 
 
 def check_required(

@@ -35,7 +35,7 @@ that it reported durable. The node's peers do (`concur.serve.lifecycle.lineage`)
 import errno
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -44,7 +44,7 @@ from concur.effects import Persist, SaveSnapshot, Snapshot
 from concur.errors import BadInput
 from concur.logs import Log
 from concur.machines.base import Machine
-from concur.node import Node, Parts
+from concur.node import Node
 from concur.runtime.durable import start_kind
 from concur.serve.lifecycle import cluster_id
 from concur.serve.storage import identity as identities
@@ -52,7 +52,6 @@ from concur.serve.storage import layout, snapshots
 from concur.serve.storage.disk import (
     Damaged,
     Disk,
-    Locked,
     Mismatch,
     Missing,
     Steps,
@@ -62,11 +61,11 @@ from concur.serve.storage.disk import (
 from concur.serve.storage.fields import Fields, Image
 from concur.serve.storage.identity import ADVICE, FILE, Identity, Record
 from concur.serve.storage.journal import Journal
+from concur.serve.storage.layout import SET_ASIDE
 from concur.serve.storage.snapshot_reader import SnapshotReader
 from concur.serve.system.environment import env
 
 SEGMENT_BYTES_MAX = 64 << 20
-SET_ASIDE = layout.SET_ASIDE
 
 Kinds = Mapping[str, type[Node[Any]]]
 
@@ -108,6 +107,8 @@ class Store:
 
     Attributes
     ----------
+    journal, saver, reader
+        The parts that write records, save snapshots and read them for peers.
     kind : str
         The kind for the node's `Start` event: "new", "restart" or "wiped".
     incarnation : int
@@ -143,9 +144,9 @@ class Store:
         self.identity = identity
         self.machine = machine
         self._fields = fields
-        self._journal = Journal(disk, identity, fields, size)
-        self._saver = snapshots.Saver(disk)
-        self._reader = SnapshotReader(disk)
+        self.journal = Journal(disk, identity, fields, size)
+        self.saver = snapshots.Saver(disk)
+        self.reader = SnapshotReader(disk)
         self.snapshot_bytes = 0
         self.set_aside_bytes = 0
         self.syncs_recovered = 0
@@ -235,7 +236,7 @@ class Store:
         if durable is not None:
             store._fields.durable = durable
         prepare = store._initialise if initialise else store._wipe if wiped else store._restart
-        store._open(prepare, wall_s(), create=initialise or wiped, wiped=wiped)
+        store._open(prepare, wall_s())
         return store
 
     @classmethod
@@ -253,17 +254,16 @@ class Store:
         store = cls(Disk(directory), identity, Fields(kinds), machine, SEGMENT_BYTES_MAX)
         store._handed = False
         # No node runs in this incarnation. The first one must not be ahead of the clock.
-        store._open(store._initialise, _wall_s() - 1, create=True, wiped=False)
+        store._open(store._initialise, _wall_s() - 1)
         store.close()
 
-    def _open(
-        self, prepare: Callable[[Record | None], None], now_s: int, *, create: bool, wiped: bool
-    ) -> None:
-        disk = self.disk
+    def _open(self, prepare: Callable[[Record | None], None], now_s: int) -> None:
+        disk, found = self.disk, None
         try:
-            disk.prepare(create)
+            disk.prepare(create=prepare != self._restart)
             self._locked = True
-            found = _read_identity(disk, self.identity, wiped)
+            with suppress(Damaged) if prepare == self._wipe else nullcontext():
+                found = identities.read(disk, self.identity)
             self.incarnation = max(now_s, found.incarnation + 1 if found else 1)
             prepare(found)
             aside = [name for name in disk.names() if layout.is_set_aside(name)]
@@ -322,15 +322,15 @@ class Store:
 
     def _begin(self, kind: str) -> None:
         """Create an empty journal and mark the storage as ready."""
-        self._journal.incarnation = self.incarnation
-        self._journal.begin()
+        self.journal.incarnation = self.incarnation
+        self.journal.begin()
         self._write_identity(identities.READY, kind)
         self.kind = kind
         self.images = {place: {} for place in self._fields.places}
         self.snapshots = {place: {} for place in self._fields.places}
 
     def _restart(self, found: Record | None) -> None:
-        disk, journal = self.disk, self._journal
+        disk, journal = self.disk, self.journal
         if found is None:
             if disk.names():
                 raise Damaged(f"{disk}: {FILE} is missing; {ADVICE}")
@@ -360,13 +360,12 @@ class Store:
         disk.sync_names()  # the checkpoint will require the snapshots that were found
         journal.incarnation = self.incarnation
         journal.begin(self._set_aside)
-        self._write_identity(
-            identities.READY, found.began
-        )  # last: no segment of an older format remains
+        # This comes last, when no segment of an older format remains.
+        self._write_identity(identities.READY, found.began)
         snapshots.remove_older(disk, journal.saved)
 
     def _read_snapshots(self) -> None:
-        disk, journal = self.disk, self._journal
+        disk, journal = self.disk, self.journal
         on_disk = snapshots.newest(disk, without=self._unreadable)
         optional = [(place, "") for place in self._fields.repairable if self._repair]
         required = dict(journal.saved)
@@ -416,12 +415,7 @@ class Store:
     @property
     def dirty(self) -> bool:
         """Whether any record was appended since the last sync."""
-        return self._journal.dirty
-
-    @property
-    def pending_bytes(self) -> int:
-        """The size of the records that were appended since the last sync began."""
-        return self._journal.pending_bytes
+        return self.journal.dirty
 
     def append(self, place: str, persist: Persist) -> None:
         """Buffer `persist` as one atomic record of the slot `place`.
@@ -430,12 +424,12 @@ class Store:
         sync.
         """
         drops = persist.changes[-1].path and not all(change.field for change in persist.changes)
-        before = dict(self._journal.saved) if drops else None
-        self._journal.append(place, persist)
+        before = dict(self.journal.saved) if drops else None
+        self.journal.append(place, persist)
         if before is not None:
-            gone = before.keys() - self._journal.saved.keys()
+            gone = before.keys() - self.journal.saved.keys()
             self._dropped += [snapshots.name_of(*owner, before[owner]) for owner in gone]
-            self._journal.compact()  # the child's records are garbage now
+            self.journal.compact()  # the child's records are garbage now
 
     def sync(self) -> None:
         """Make all appended records durable.
@@ -449,42 +443,25 @@ class Store:
     def sync_steps(self) -> Steps:
         """Do `sync` in steps. Between them, records may be appended for the next sync."""
         dropped, self._dropped = self._dropped, []
-        yield from self._journal.sync_steps()
+        yield from self.journal.sync_steps()
         for notify in self.on_sync:
-            notify(self._journal.groups)
+            notify(self.journal.groups)
         if dropped:
             self.disk.discard(dropped)
-        if self._saver.retry_at is not None:
-            self._saver.start()
-
-    def compact(self) -> None:
-        """Start a new journal segment soon, if that would free space. Full ones rotate anyway."""
-        self._journal.compact()
+        if self.saver.retry_at is not None:
+            self.saver.start()
 
     def rewrite_journal(self) -> Iterator[bool]:
         """Compact the journal now, with one sync for each True. Raises SyncFailed."""
         self.finish_steps()
-        for synced in self._journal.rewrite():
+        for synced in self.journal.rewrite():
             yield synced
             self.finish_steps()
 
-    @property
-    def is_under_repair(self) -> bool:
-        """Whether the journal's checkpoint has placeholders, so that earlier releases refuse it."""
-        return self._journal.is_under_repair
-
-    def written_files(self) -> dict[str, tuple[int, int]]:
-        """Return the size and the XXH3 hash of what the journal has written to each file in use."""
-        return self._journal.written_files()
-
     def saved_name(self, place: str, path: str) -> str:
         """Return the name of the snapshot that a restart of this node needs, or "" if none."""
-        index = self._journal.saved.get((place, path))
+        index = self.journal.saved.get((place, path))
         return "" if index is None else snapshots.name_of(place, path, index)
-
-    def check_in_place(self) -> None:
-        """Raise Displaced if the journal was deleted, moved or replaced. Each sync does so too."""
-        self._journal.check_in_place()
 
     def is_discarded(self) -> bool:
         """Return whether this was temporary storage, and has been deleted rather than renamed.
@@ -493,13 +470,13 @@ class Store:
         """
         try:
             temporary = Path(tempfile.gettempdir()).resolve()
-            return temporary in self.disk.directory.resolve().parents and self._journal.is_deleted()
+            return temporary in self.disk.directory.resolve().parents and self.journal.is_deleted()
         except OSError:
             return False
 
     def missing_files(self) -> list[str]:
         """Return the other files that a restart would need, and would not find. Raises OSError."""
-        needed = {FILE, *self._journal.old, *self._saved_names()}
+        needed = {FILE, *self.journal.old, *self._saved_names()}
         return sorted(needed.difference(self.disk.names()))
 
     # --- snapshots --------------------------------------------------------------------------------
@@ -517,7 +494,7 @@ class Store:
         save is retried, or else, if `lost` is given, it may end with a call of that. Raises the
         same exceptions as `append`.
         """
-        journal = self._journal
+        journal = self.journal
         if journal.failed:
             raise SyncFailed(journal.failed)
         self._fields.check_known(place, save.path)
@@ -532,112 +509,55 @@ class Store:
             self._record_size(name)
             if 4 * self.snapshot_bytes > SEGMENT_BYTES_MAX:
                 journal.compact()  # the log is about to be cut, so its checkpoint is small
-            self._reader.saved()
+            self.reader.saved()
             snapshots.remove_older(self.disk, {(place, path): index})
 
         name = snapshots.name_of(place, path, index)
         encode = partial(snapshots.content, name, save.snapshot, self.machine)
         check = partial(snapshots.check_loadable, self.disk, self.machine)
-        self._saver.save(snapshots.Job(name, encode, check, saved, lost))
-
-    @property
-    def is_saving(self) -> bool:
-        """Whether a snapshot is being saved, or waits for that."""
-        return self._saver.has_jobs
-
-    @property
-    def snapshot_disk_call(self) -> int:
-        """A number for the call to the disk in which a snapshot waits, or 0 if it is in none."""
-        return self._saver.disk_call
-
-    @property
-    def snapshot_error(self) -> str:
-        """Why the last attempt to save a snapshot failed; "" if it succeeded."""
-        return self._saver.error
-
-    def retry_snapshot(self) -> None:
-        """Try a failed snapshot again now, without waiting for its retry interval."""
-        self._saver.retry_at = None
-        self._saver.start()
-
-    @property
-    def snapshot_failures(self) -> int:
-        """The number of failed attempts to save a snapshot."""
-        return self._saver.failures
+        self.saver.save(snapshots.Job(name, encode, check, saved, lost))
 
     def _record_size(self, name: str) -> None:
-        self.snapshot_bytes = self._journal.snapshot_bytes = self.disk.size(name)
-
-    def parts(self, place: str) -> Parts:
-        """Return the function that reads chunks of the slot's saved snapshots, for `Node.bind`."""
-        return partial(self._reader.part, place)
-
-    def close_unread(self) -> None:
-        """Free the space of replaced snapshots that a finished transfer has left open."""
-        self._reader.close_unread()
-
-    @property
-    def completions_fd(self) -> int:
-        """A file descriptor that becomes readable when `completed` should be called."""
-        return self._saver.fd
+        self.snapshot_bytes = self.journal.snapshot_bytes = self.disk.size(name)
 
     def completed(self) -> None:
-        """Call `done` for each snapshot that has become durable."""
-        for job in self._saver.completed():
+        """Call `done` for each snapshot that has become durable, when `saver.fd` is readable."""
+        for job in self.saver.completed():
             job.done()
 
     # --- size and closing -------------------------------------------------------------------------
 
     def _saved_names(self) -> list[str]:
-        return [snapshots.name_of(*owner, index) for owner, index in self._journal.saved.items()]
+        return [snapshots.name_of(*owner, index) for owner, index in self.journal.saved.items()]
 
     def logs(self) -> list[Log[Any]]:
         """Return the durable fields that are logs, as of the last record."""
-        images = self._journal.images.values()
+        images = self.journal.images.values()
         return [value for image in images for value in image.values() if type(value) is Log]
 
     def usage(self) -> Usage:
         """Measure the snapshots and the journal. Raises OSError."""
         kinds = "journal-", "snapshot-", layout.OUTLINE
         names = (name for name in self.disk.names() if name.startswith(kinds))
-        sizes, old = {name: self.disk.size(name) for name in names}, sum(self._journal.old.values())
+        sizes, old = {name: self.disk.size(name) for name in names}, sum(self.journal.old.values())
         saved = sum(sizes.get(name, 0) for name in self._saved_names())
-        return Usage(saved, max(old, self._journal.size - old), sum(sizes.values()))
-
-    @property
-    def bytes_on_disk(self) -> int:
-        """The size of the journal in bytes."""
-        return self._journal.size
+        return Usage(saved, max(old, self.journal.size - old), sum(sizes.values()))
 
     @property
     def syncs(self) -> int:
         """The number of times that the journal has been synced since it was created."""
-        return self._journal.groups
-
-    @property
-    def segments(self) -> int:
-        """The number of journal segments."""
-        return self._journal.segments
+        return self.journal.groups
 
     def close(self) -> None:
         """Unlock the directory, discarding unsynced records and any snapshot being saved."""
         if self._closed:
             return
         self._closed = True
-        self._saver.close()
-        self._reader.close()
-        self._journal.close()
+        self.saver.close()
+        self.reader.close()
+        self.journal.close()
         if self._locked:
             self.disk.release()
-
-
-def _read_identity(disk: Disk, identity: Identity, wiped: bool) -> Record | None:
-    try:
-        return identities.read(disk, identity)
-    except Damaged:
-        if wiped:
-            return None
-        raise
 
 
 def _translate_error(disk: Disk, error: OSError) -> Exception:
@@ -645,15 +565,3 @@ def _translate_error(disk: Disk, error: OSError) -> Exception:
     if error.errno == errno.EIO:
         return Damaged(f"{disk}: {error}; {ADVICE}")
     return BadInput(f"{disk}: {error}; the node must be able to read and write this directory")
-
-
-__all__ = [
-    "SEGMENT_BYTES_MAX",
-    "Damaged",
-    "Identity",
-    "Locked",
-    "Mismatch",
-    "Missing",
-    "Store",
-    "SyncFailed",
-]

@@ -94,7 +94,7 @@ class Syncer(Service):
 
     def _is_stuck(self) -> bool:
         is_late = env.uptime_ns() - self._began_ns > STUCK_SYNC_NS
-        return is_late or self._store.pending_bytes > PENDING_BYTES_MAX
+        return is_late or self._store.journal.pending_bytes > PENDING_BYTES_MAX
 
     def _write_behind(self) -> None:
         if self._is_active:
