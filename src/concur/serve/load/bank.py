@@ -6,22 +6,18 @@ saw. A run creates its own accounts, reads them all in one snapshot at the end, 
 
 import asyncio
 import random
-import secrets
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from itertools import count
 from pathlib import Path
 from typing import Any
 
 from concur.errors import BadInput, DefiniteError, IndefiniteError, whole
-from concur.histories import History
 from concur.machines.transactions import VALUE_LENGTH_MAX
 from concur.serve.client import AsyncClient
 from concur.serve.config import read_any, read_own
-from concur.serve.load.bench import OPERATIONS_MAX, STEP_S, Bench, Plan, Progress
-from concur.serve.load.measurements import Latencies
+from concur.serve.load.bench import Bench, Plan, Progress, Run
 from concur.serve.shards.layout import is_interactive
 from concur.serve.shards.session import KEYS_MAX, WRITTEN_BYTES_MAX, AsyncTransaction
 
@@ -36,22 +32,18 @@ PATIENCE_S = 30.0
 """How long the steps before and after the measurement wait for an unavailable shard."""
 
 
-class Bank:
-    """One run: its accounts, its clients, and what they have seen."""
+class Bank(Run):
+    """A run of transfers. Its `names` are the accounts."""
 
     def __init__(self, plan: Plan, connect: Connect) -> None:
-        self.plan, self.connect = plan, connect
-        prefix = f"bench:{secrets.token_hex(4)}"
-        self.accounts = [f"{prefix}:{number}" for number in range(plan.keys)]
+        super().__init__(plan, "rw-register")
+        self.connect = connect
         self.clients: list[AsyncClient] = []
-        self.history, self.answers = History("rw-register"), Latencies()
-        self.numbers, self.processes = count(), count()
-        self.unanswered = self.kills = 0
-        self.corruption = ""
+        self.kills = 0
         self.stopping = False
 
     def value(self, balance: int) -> str:
-        return f"{balance}:{next(self.numbers)}:".ljust(self.plan.value_bytes, "v")
+        return f"{balance}:{next(self.values)}:".ljust(self.plan.value_bytes, "v")
 
     def balance(self, account: str, value: Any) -> int:
         try:
@@ -104,7 +96,7 @@ class Bank:
                     steps.append(("w", account, value))
 
         while not self.stopping:
-            pair = rng.sample(self.accounts, 2)
+            pair = rng.sample(self.names, 2)
             amount = 0 if rng.random() < self.plan.reads else rng.randint(1, 5)
             began_ns = time.perf_counter_ns()
             outcome = await self.recorded(
@@ -127,29 +119,25 @@ class Bank:
                 self.kills += 1
                 await asyncio.shield(old.close())
 
-    async def fill(self, balance: int | None) -> None:
-        """Give every account `balance`, or delete them all. Raises BadInput."""
+    def pages(self) -> list[list[str]]:
+        """Divide the accounts into lists that one transaction can write."""
         size = min(KEYS_MAX, WRITTEN_BYTES_MAX // (self.plan.value_bytes + 64))
-        for start in range(0, len(self.accounts), size):
+        return [self.names[at : at + size] for at in range(0, len(self.names), size)]
 
-            async def write(transaction: AsyncTransaction, steps: Steps, at: int = start) -> None:
-                some = self.accounts[at : at + size]
-                if balance is None:  # the history has ended
-                    for account in some:
-                        transaction.delete(account)
-                    return
-                for account in some:
-                    transaction.put(account, value := self.value(balance))
-                    steps.append(("w", account, value))
+    async def create(self, accounts: list[str]) -> None:
+        """Give each of `accounts` its first balance. Raises BadInput."""
 
-            if balance is None:
-                await self.clients[0].transact(lambda transaction: write(transaction, []))
-            elif (why := await self.recorded(self.clients[0], next(self.processes), write)) != "ok":
-                raise BadInput(f"cannot create the accounts: {why.partition(': ')[2]}")
+        async def write(transaction: AsyncTransaction, steps: Steps) -> None:
+            for account in accounts:
+                transaction.put(account, value := self.value(BALANCE))
+                steps.append(("w", account, value))
+
+        if (why := await self.recorded(self.clients[0], next(self.processes), write)) != "ok":
+            raise BadInput(f"cannot create the accounts: {why.partition(': ')[2]}")
 
     async def audit(self) -> int | None:
         """Return the total of one snapshot of all accounts, or None if there is none in time."""
-        until_s, wanted = time.monotonic() + PATIENCE_S, set(self.accounts)
+        until_s, wanted = time.monotonic() + PATIENCE_S, set(self.names)
         while time.monotonic() < until_s:
             op = self.history.invoke(next(self.processes), "txn", None, (), time.perf_counter_ns())
             try:
@@ -159,37 +147,27 @@ class Bank:
                 self.complete(op, "fail", [], str(error))
                 await asyncio.sleep(BACK_OFF_S)
                 continue
-            self.complete(op, "ok", [("r", key, found.get(key)) for key in self.accounts])
-            return sum(self.balance(key, found.get(key)) for key in self.accounts)
+            self.complete(op, "ok", [("r", key, found.get(key)) for key in self.names])
+            return sum(self.balance(key, found.get(key)) for key in self.names)
         return None
 
-    async def measure(
-        self, progress: Progress, kill_s: float | None
-    ) -> tuple[dict[str, Any], bool]:
-        """Run the load. Return its figures, and whether it has run to its end."""
-        plan, complete = self.plan, True
-        workers = [asyncio.create_task(self.work(index)) for index in range(plan.connections)]
+    async def run(self, progress: Progress, kill_s: float | None) -> None:
+        workers = [asyncio.create_task(self.work(index)) for index in range(self.plan.connections)]
         killer = asyncio.create_task(self.kill_clients(kill_s)) if kill_s else None
-        began, used_s = time.perf_counter_ns(), time.process_time()
-        begin, end = (began + int(s * 1e9) for s in (plan.warmup_s, plan.warmup_s + plan.seconds))
-        try:
-            while (now := time.perf_counter_ns()) < end and len(self.history) < OPERATIONS_MAX:
-                progress((now - began) / 1e9, len(self.answers))
-                await asyncio.sleep(min(STEP_S, (end - now) / 1e9))
-        except asyncio.CancelledError:
-            complete, task = False, asyncio.current_task()
-            assert task is not None
-            task.uncancel()
-        now, used_s, self.stopping = time.perf_counter_ns(), time.process_time() - used_s, True
-        if killer is not None:
-            killer.cancel()
-            await asyncio.wait([killer])
-        await asyncio.gather(*workers)
-        return self.answers.figures(min(begin, now), min(end, now)) | {
-            "generator_cores": used_s * 1e9 / max(now - began, 1),
-            "measured_s": max(min(end, now) - begin, 0) / 1e9,
-            "unanswered": self.unanswered,
-        }, complete
+
+        async def drain() -> None:
+            self.stopping = True
+            if killer is not None:
+                killer.cancel()
+                await asyncio.wait([killer])
+            await asyncio.gather(*workers)
+
+        await self.measure(progress, asyncio.sleep, drain)
+
+
+async def _delete(transaction: AsyncTransaction, accounts: list[str]) -> None:
+    for account in accounts:
+        transaction.delete(account)
 
 
 def connector(where: str, node: str | None = None) -> Connect:
@@ -221,17 +199,16 @@ async def bench(
                     f"the cluster runs {protocol.label}, expected two-phase-commit, or the "
                     "redis:// address of a node"
                 )
-        await bank.fill(BALANCE)
-        figures, complete = await bank.measure(progress, kill_s)
-        total, expected = await bank.audit() if complete else None, BALANCE * plan.keys
+        for accounts in bank.pages():
+            await bank.create(accounts)
+        await bank.run(progress, kill_s)
+        total, expected = await bank.audit() if bank.is_complete else None, BALANCE * plan.keys
         if total not in (None, expected):
             bank.corruption = bank.corruption or f"the total is {total:,}, expected {expected:,}"
         with suppress(DefiniteError, IndefiniteError):  # the servers may be unreachable by now
-            await bank.fill(None)
+            for accounts in bank.pages():
+                await bank.clients[0].transact(_delete, accounts)
     finally:
         await asyncio.gather(*(client.close() for client in bank.clients))
-    figures |= {"total": total, "expected_total": expected, "client_kills": bank.kills}
-    return Bench(
-        protocol=protocol.label, metrics=figures, history=bank.history, corruption=bank.corruption,
-        lost=0, complete=complete, consistency=protocol.tags.consistency,
-    )  # fmt: skip
+    bank.figures |= {"total": total, "expected_total": expected, "client_kills": bank.kills}
+    return bank.result(protocol.label, protocol.tags.consistency)

@@ -11,8 +11,9 @@ import random
 import secrets
 import ssl
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import count
 from typing import Any
 
@@ -101,19 +102,65 @@ class CorruptValue(ConcurError):
     """A server returned a value that was never written."""
 
 
-class _Run:
-    """State shared by all connections of a run."""
+class Run:
+    """What all clients of a run share and record, whatever their workload."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: Plan, model: str) -> None:
         self.plan = plan
         prefix = f"bench:{secrets.token_hex(4)}"
         self.names = [f"{prefix}:{number}" for number in range(plan.keys)]
+        self.history, self.answers = History(model), Latencies()
+        self.values, self.processes = count(), count()
+        self.unanswered = self.lost = 0
+        self.figures: dict[str, Any] = {}
+        self.corruption = ""
+        self.is_complete = True
+
+    async def measure(
+        self,
+        progress: Progress,
+        run_for: Callable[[float], Awaitable[None]],
+        drain: Callable[[], Awaitable[None]],
+    ) -> None:
+        """Time a load that has just begun, until its end or a cancellation, and set `figures`."""
+        plan, began = self.plan, time.perf_counter_ns()
+        begin, end = (began + int(s * 1e9) for s in (plan.warmup_s, plan.warmup_s + plan.seconds))
+        used_s, used_from = time.process_time(), began
+        try:
+            while (now := time.perf_counter_ns()) < end and len(self.history) < OPERATIONS_MAX:
+                if used_from < begin <= now:
+                    used_s, used_from = time.process_time(), now
+                progress((now - began) / 1e9, len(self.answers))
+                next_check = begin if now < begin else end
+                await run_for(min(STEP_S, (next_check - now) / 1e9))
+        except asyncio.CancelledError:
+            self.is_complete, task = False, asyncio.current_task()
+            assert task is not None
+            task.uncancel()
+        now, used_s = time.perf_counter_ns(), time.process_time() - used_s
+        await drain()
+        self.figures = self.answers.figures(min(begin, now), min(end, now))
+        self.figures["generator_cores"] = used_s * 1e9 / max(now - used_from, 1)
+        self.figures["measured_s"] = max(min(end, now) - begin, 0) / 1e9
+
+    def result(self, protocol: str, consistency: str = "linearizable") -> Bench:
+        return Bench(
+            protocol=protocol,
+            metrics=self.figures | {"unanswered": self.unanswered},
+            history=self.history,
+            corruption=self.corruption,
+            lost=self.lost,
+            complete=self.is_complete,
+            consistency=consistency,
+        )
+
+
+class _Run(Run):
+    """A run of reads and writes."""
+
+    def __init__(self, plan: Plan) -> None:
+        super().__init__(plan, "kv")
         self.keys = [name.encode() for name in self.names]
-        self.history = History("kv")
-        self.answers = Latencies()
-        self.values = count()
-        self.processes = count()
-        self.unanswered = 0
 
     def value(self, number: int) -> bytes:
         return (b"%d:" % number).ljust(self.plan.value_bytes, b"v")
@@ -220,23 +267,12 @@ async def bench(plan: Plan, progress: Progress = lambda seconds, operations: Non
     run = _Run(plan)
     try:
         protocol = name_of(await _server_info(plan))
-        result = await _measure(plan, run, progress)
+        await _measure(plan, run, progress)
     except CorruptValue as corrupt:
-        result = {}, str(corrupt), 0, True
+        run.corruption = str(corrupt)
     except ConcurError as error:
         raise BadInput(str(error)) from None
-    figures, corruption, lost, complete = result
-    return Bench(
-        protocol=protocol,
-        metrics=figures | {"unanswered": run.unanswered},
-        history=run.history,
-        corruption=corruption,
-        lost=lost,
-        complete=complete,
-    )
-
-
-Measured = tuple[dict[str, Any], str, int, bool]
+    return run.result(protocol)
 
 
 async def _server_info(plan: Plan) -> dict[str, str]:
@@ -248,70 +284,26 @@ async def _server_info(plan: Plan) -> dict[str, str]:
 
 
 def _load(plan: Plan, sources: Sequence[RequestSource]) -> Load:
-    first = plan.targets[0]
-    return Load(
-        [each.address for each in plan.targets],
-        lambda: RespWire(first.password, first.user),
-        sources,
-        reconnect=True,
-        timeout_s=plan.timeout_s,
-        tls=plan.tls,
-    )
+    addresses, first = [each.address for each in plan.targets], plan.targets[0]
+    wire = partial(RespWire, first.password, first.user)
+    return Load(addresses, wire, sources, reconnect=True, timeout_s=plan.timeout_s, tls=plan.tls)
 
 
-async def _measure(plan: Plan, run: _Run, progress: Progress) -> Measured:
+async def _measure(plan: Plan, run: _Run, progress: Progress) -> None:
     load = _load(plan, [_Mix(run, i) for i in range(plan.connections)])
-    complete = True
+    all_keys_s = plan.timeout_s + plan.keys / 1000
     gc.disable()  # the history has no cycles, and collections slow down as it grows
     try:
         await load.connect()
         load.begin()
-        began = time.perf_counter_ns()
-        begin, end = (began + int(s * 1e9) for s in (plan.warmup_s, plan.warmup_s + plan.seconds))
-        used, used_from = time.process_time(), began
-        try:
-            while (now := time.perf_counter_ns()) < end and len(run.history) < OPERATIONS_MAX:
-                if used_from < begin <= now:
-                    used, used_from = time.process_time(), now
-                progress((now - began) / 1e9, len(run.answers))
-                next_check = begin if now < begin else end
-                await load.run_for(min(STEP_S, (next_check - now) / 1e9))
-        except asyncio.CancelledError:
-            complete = False
-            task = asyncio.current_task()
-            assert task is not None
-            task.uncancel()
-        now = time.perf_counter_ns()
-        used = time.process_time() - used
-        load.stop()
-        await load.drain()
-        figures = run.answers.figures(min(begin, now), min(end, now))
-        figures["generator_cores"] = used * 1e9 / max(now - used_from, 1)
-        figures["measured_s"] = max(min(end, now) - begin, 0) / 1e9
-        corruption = ""
-        try:
-            if complete:
-                await _run_to_completion(plan, [_ReadBack(run, i) for i in range(plan.connections)])
-        except CorruptValue as corrupt:
-            corruption = str(corrupt)
-        except Unreachable:  # the final state cannot be checked
-            pass
-        return figures, corruption, load.lost, complete
+        await run.measure(progress, load.run_for, load.drain)
+        run.lost = load.lost
+        if run.is_complete:
+            readers = [_ReadBack(run, i) for i in range(plan.connections)]
+            with suppress(Unreachable):  # the final state cannot be checked
+                await _load(plan, readers).complete(all_keys_s)
     finally:
         gc.enable()
         await load.close()
         with suppress(ConcurError):  # the servers may be unreachable by now
-            await _run_to_completion(plan, [_Delete(run.keys)])
-
-
-async def _run_to_completion(plan: Plan, sources: Sequence[RequestSource]) -> None:
-    """Run finite request sources until they are exhausted or time out."""
-    load = _load(plan, sources)
-    try:
-        await load.connect()
-        load.begin()
-        await load.run_for(plan.timeout_s + plan.keys / 1000)
-        load.stop()
-        await load.drain()
-    finally:
-        await load.close()
+            await _load(plan, [_Delete(run.keys)]).complete(all_keys_s)

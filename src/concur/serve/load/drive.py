@@ -11,6 +11,7 @@ import ssl
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
 from concur.errors import ConcurError
 from concur.serve.load.resp import ENDS_CONNECTION
@@ -129,7 +130,7 @@ class _Connection(asyncio.Protocol):
         self.ready.set_result(None)
 
     def _fail(self, error: ConcurError) -> None:
-        why = f"{self._where()}: {error}"
+        why = f"{self.where()}: {error}"
         if self.ready is not None and not self.ready.done():
             self.ready.set_exception(type(error)(why))
         self.load.fail(why, type(error))
@@ -139,7 +140,7 @@ class _Connection(asyncio.Protocol):
             self.done = True
             self.load.one_done()
 
-    def _where(self) -> str:
+    def where(self) -> str:
         return f"{self.address[0]}:{self.address[1]}"
 
     # --- connecting -------------------------------------------------------------------------------
@@ -167,9 +168,9 @@ class _Connection(asyncio.Protocol):
                 await self.ready
         except TimeoutError:
             self.abort()
-            raise Unreachable(f"{self._where()}: no answer in {CONNECT_S_MAX:g} s") from None
+            raise Unreachable(f"{self.where()}: no answer in {CONNECT_S_MAX:g} s") from None
         except OSError as error:
-            raise Unreachable(f"{self._where()}: {_reason(error)}, expected a server") from None
+            raise Unreachable(f"{self.where()}: {_reason(error)}, expected a server") from None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport  # type: ignore[assignment]  # uvloop's derives from neither
@@ -195,11 +196,9 @@ class _Connection(asyncio.Protocol):
             return
         why = "the connection was closed" if error is None else str(error)
         if not load.reconnect:
-            load.fail(f"{self._where()}: {why}", Unreachable)
+            load.fail(f"{self.where()}: {why}", Unreachable)
             return
-        if self.started_ns >= 0:
-            self.started_ns = -1
-            self.source.lost(why, time.perf_counter_ns())
+        self.give_up(why)
         load.lost += 1
         load.spawn(self._reconnect())
 
@@ -214,6 +213,12 @@ class _Connection(asyncio.Protocol):
             self.begin()
             return
         self._finish()
+
+    def give_up(self, why: str) -> None:
+        """Report the outstanding request, if there is one, as lost."""
+        if self.started_ns >= 0:
+            self.started_ns = -1
+            self.source.lost(why, time.perf_counter_ns())
 
     def leave(self) -> None:
         """Send the protocol's closing message, if it has one, and close the connection."""
@@ -235,38 +240,42 @@ def _reason(error: OSError) -> str:
     return error.strerror or str(error)
 
 
+@dataclass(eq=False)
 class Load:
-    """A set of connections that send requests from `begin` until `stop`, on one event loop."""
+    """A set of connections that send requests from `begin` until `stop`, on one event loop.
 
-    def __init__(
-        self,
-        addresses: Sequence[Address],
-        wire: Callable[[], Wire],
-        sources: Sequence[RequestSource],
-        *,
-        reconnect: bool = False,
-        timeout_s: float = TIMEOUT_S,
-        tls: ssl.SSLContext | None = None,
-    ) -> None:
-        """Assign connections to `addresses` round-robin, one for each of `sources`.
+    Each of `sources` gets a connection, and those take `addresses` in turn. With `reconnect`, a
+    connection that breaks or waits longer than `timeout_s` moves to the next address. Without it,
+    either event ends the load.
+    """
 
-        With `reconnect`, a connection that breaks or waits longer than `timeout_s` moves to the
-        next address. Without it, either event ends the load.
-        """
-        self.addresses = tuple(addresses)
-        self.wire = wire
-        self.reconnect = reconnect
-        self.timeout_s = timeout_s
-        self.tls = tls
+    addresses: Sequence[Address]
+    wire: Callable[[], Wire]
+    sources: Sequence[RequestSource]
+    reconnect: bool = False
+    timeout_s: float = TIMEOUT_S
+    tls: ssl.SSLContext | None = None
+
+    def __post_init__(self) -> None:
         self.loop = asyncio.get_running_loop()
         self.stopping = self.closed = False
         self.lost = 0
         """Number of connections that broke."""
-        self._connections = [_Connection(self, i, source) for i, source in enumerate(sources)]
+        self._connections = [_Connection(self, i, source) for i, source in enumerate(self.sources)]
         self._left = len(self._connections)
         self._over: asyncio.Future[None] = self.loop.create_future()
         self._tasks: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None
+
+    async def complete(self, within_s: float) -> None:
+        """Connect, run finite sources until they are exhausted or time is up, and close."""
+        try:
+            await self.connect()
+            self.begin()
+            await self.run_for(within_s)
+            await self.drain()
+        finally:
+            await self.close()
 
     async def connect(self) -> None:
         """Open all connections, trying every address if `reconnect` is set.
@@ -304,14 +313,11 @@ class Load:
         self.stopping = True
 
     async def drain(self) -> None:
-        """Wait up to `timeout_s` for outstanding requests. Raises like `run_for`."""
-        await asyncio.wait([self._over], timeout=self.timeout_s + TIMEOUT_CHECK_S)
-        self._raise()
-        now = time.perf_counter_ns()
+        """Stop, and wait up to `timeout_s` for outstanding requests. Raises like `run_for`."""
+        self.stop()
+        await self.run_for(self.timeout_s + TIMEOUT_CHECK_S)
         for connection in self._connections:
-            if connection.started_ns >= 0:
-                connection.started_ns = -1
-                connection.source.lost("no answer in time", now)
+            connection.give_up("no answer in time")
 
     async def close(self) -> None:
         self.closed = self.stopping = True
@@ -360,8 +366,9 @@ class Load:
         for connection in self._connections:
             if 0 <= connection.started_ns < before:
                 if not self.reconnect:
-                    self.fail(f"no answer in {self.timeout_s:g} s", Unreachable)
+                    self.fail(
+                        f"{connection.where()}: no answer in {self.timeout_s:g} s", Unreachable
+                    )
                     return
-                connection.started_ns = -1
-                connection.source.lost("no answer in time", time.perf_counter_ns())
+                connection.give_up("no answer in time")
                 connection.abort()

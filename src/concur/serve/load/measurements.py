@@ -1,6 +1,7 @@
 """Record when requests complete, and compute throughput, latency and unavailability."""
 
 from array import array
+from itertools import pairwise
 from typing import Any
 
 OUTAGE_NS = 500_000_000
@@ -26,6 +27,7 @@ class Latencies:
         inside = [i for i, end in enumerate(self.ends_ns) if from_ns <= end <= to_ns]
         ordered = sorted(self.took_ns[i] for i in inside)
         span_s = (to_ns - from_ns) / 1e9
+        times_ns = from_ns, *(self.ends_ns[i] for i in inside), to_ns  # they are stored in order
         return {
             "commands": len(ordered),
             "throughput": len(ordered) / span_s if span_s > 0 else 0.0,
@@ -34,17 +36,8 @@ class Latencies:
             "latency_ms_p50": percentile_ms(ordered, 0.5),
             "latency_ms_p99": percentile_ms(ordered, 0.99),
             "latency_ms_p999": percentile_ms(ordered, 0.999),
-            "unavailable_s": self._unavailable_ns(inside, from_ns, to_ns) / 1e9,
+            "unavailable_s": sum(b - a for a, b in pairwise(times_ns) if b - a >= OUTAGE_NS) / 1e9,
         }
-
-    def _unavailable_ns(self, inside: list[int], from_ns: int, to_ns: int) -> int:
-        """Sum the gaps of at least `OUTAGE_NS`. Completions are stored in time order."""
-        last, total = from_ns, 0
-        for end in [*(self.ends_ns[i] for i in inside), to_ns]:
-            if end - last >= OUTAGE_NS:
-                total += end - last
-            last = end
-        return total
 
 
 def percentile_ms(ordered: list[int], share: float) -> float | None:

@@ -2,6 +2,7 @@
 
 import ssl
 from collections.abc import Sequence
+from functools import partial
 from urllib.parse import SplitResult, unquote, urlsplit
 
 import msgspec
@@ -69,17 +70,9 @@ class _Once(RequestSource):
 
 async def server_info(at: Target, tls: ssl.SSLContext | None) -> dict[str, str]:
     """Return the fields of a server's INFO reply. Raises Unreachable, Refused or Garbled."""
-    source = _Once(command(b"INFO"))
-    load = Load(
-        [at.address], lambda: RespWire(at.password, at.user), [source],
-        timeout_s=CONNECT_S_MAX, tls=tls,
-    )  # fmt: skip
-    try:
-        await load.connect()
-        load.begin()
-        await load.run_for(CONNECT_S_MAX)
-    finally:
-        await load.close()
+    source, wire = _Once(command(b"INFO")), partial(RespWire, at.password, at.user)
+    load = Load([at.address], wire, [source], timeout_s=CONNECT_S_MAX, tls=tls)
+    await load.complete(CONNECT_S_MAX)
     reply = source.answer
     if reply is None:
         raise Unreachable(f"{at.url}: no answer to INFO, expected a Redis server")
