@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from concur.errors import BadInput
 from concur.serve.net.frames import Hello, Reader, control, decode_control, header
 from concur.serve.net.handshake import Identity
-from concur.serve.net.transport import Limits, Transport
+from concur.serve.net.links import Limits
+from concur.serve.net.transport import Transport
 from tests.polling import async_until
 
 DEADLINE_S = 60.0

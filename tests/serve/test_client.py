@@ -44,7 +44,7 @@ from concur.serve.client import (
 )
 from concur.serve.config import runs_on_tcp
 from concur.serve.local import make
-from concur.serve.net.tls import endpoint_context
+from concur.serve.net.tls import listener_context
 from tests.scale import scaled
 from tests.serve.memory import GENEROUS_S
 from tests.serve.net.certificates import Authority
@@ -264,7 +264,7 @@ def test_describe_uses_the_token_and_authority(tmp_path: Path) -> None:
     files = Authority(tmp_path / "ours").certify("r1")
     others = Authority(tmp_path / "theirs").certify("r1")
     with http.server.HTTPServer(("127.0.0.1", 0), StatusHandler) as server:
-        server.socket = endpoint_context(*files).wrap_socket(server.socket, server_side=True)
+        server.socket = listener_context(*files[:2]).wrap_socket(server.socket, server_side=True)
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()
         try:

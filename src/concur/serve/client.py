@@ -20,7 +20,7 @@ have taken effect, may do so later, or may never do so.
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Any, Self, TypeVar
+from typing import Any, Self, TypeVar, cast
 
 from msgspec.structs import replace
 
@@ -175,7 +175,8 @@ class AsyncClient:
         self._foreign: set[str] = set()  # the nodes that report another ID
         self.local = direct.ReadClient(self._send_direct, getattr(self.protocol, "retry_s", 1.0))
         self._clock_lock = asyncio.Lock()
-        self._gate = ClientGate(self._batch, description.nodes, room.Room(env.monotonic, later))
+        self.gate = ClientGate(self._batch, description.nodes, room.Room(env.monotonic, later))
+        """What this client knows of the nodes' releases."""
         role = next(role for role in self.protocol.roles() if role.place == "client")
         self._transport = Transport(
             cluster=full_name(description.cluster, self.protocol), hosted=(self._id,),
@@ -183,14 +184,14 @@ class AsyncClient:
             client_tls=client_context(*tls) if tls else None, greet=self._greet,
             refused=lambda id: self._host.notify_down(id),
         )  # fmt: skip
-        self._gate.room.is_linked = self._transport.reaches
+        self.gate.room.is_linked = self._transport.reaches
         self._host = Host(self._transport, NoStorage(), group=description.group)
         self._host.add(
             self._id, role, self.protocol, self._config(role.name),
             node_machine(self.protocol, self._batch), Start("new", 1),
         )  # fmt: skip
         invoke = partial(self._host.invoke, self._id)
-        gate = self._gate
+        gate = self.gate
         submitter = Submitter(self.protocol, self._batch, self._invoke_if_open, gate, soon, later)
         submitter.preamble = RedisPreamble(self.protocol, gate, self._now_ms)
         self._pipeline = Pipeline(
@@ -201,7 +202,7 @@ class AsyncClient:
         self._session: Session | None = None
         if shards := shards_of(self.protocol, node.config):
             self._session = Session(
-                partial(submit_to_shards, self._gate, invoke), self._require_usable,
+                partial(submit_to_shards, self.gate, invoke), self._require_usable,
                 lambda: [id for ids in shards for id in ids if not self._transport.reaches(id)],
                 len(shards), node.in_flight_max_,
             )  # fmt: skip
@@ -278,7 +279,7 @@ class AsyncClient:
         within_s = getattr(self.protocol, "retry_s", LINKS_S_MAX)
         until_s = self._loop.time() + within_s
         await self._transport.tried(within_s)
-        while self._gate.expects_announcement and self._loop.time() < until_s:
+        while self.gate.expects_announcement and self._loop.time() < until_s:
             await asyncio.sleep(0.001)
 
     # --- node discovery ---------------------------------------------------------------------------
@@ -296,8 +297,7 @@ class AsyncClient:
     @property
     def unreachable(self) -> tuple[str, ...]:
         """The replicas to which the client has no link."""
-        up = {link.id for link in self._transport.links if link.state == "up"}
-        return tuple(name for name in self.replicas if name not in up)
+        return tuple(name for name in self.replicas if not self._transport.reaches(name))
 
     @property
     def leader(self) -> str | None:
@@ -311,17 +311,17 @@ class AsyncClient:
             self.protocol, self.description.founders, self.description.nodes
         )
         roles = dict(config.roles) | {client: (self._id,)}
-        return Config(config.members, tuple(roles.items()), self._gate.level)
+        return Config(config.members, tuple(roles.items()), self.gate.level)
 
     def _reconfigure(self) -> None:
         """Tell the gate and the client node the current nodes and their feature level."""
-        self._gate.update(self._gate.known, self.description.nodes)
-        self._host.withheld = self._gate.withheld(self._codec)
+        self.gate.update(self.gate.known, self.description.nodes)
+        self._host.withheld = self.gate.withheld(self._codec)
         slot = self._host.slots[self._id]
         reconfigure(slot.node, self._config(slot.role.name))
 
     def _greet(self, hello: Hello) -> str:
-        why = self._gate.greet(hello)
+        why = self.gate.greet(hello)
         self._reconfigure()
         return why or self.description.objection(self.protocol, hello)
 
@@ -591,11 +591,6 @@ class AsyncClient:
         finally:
             timer.cancel()
 
-    @property
-    def gate(self) -> ClientGate:
-        """What this client knows of the nodes' releases."""
-        return self._gate
-
     def decode_result(self, data: bytes) -> Any:
         """Decode the result of a command. Raises CommandRefused if it is an error."""
         result = self.machine.decode_result(data)
@@ -680,28 +675,24 @@ class AsyncClient:
     def _receive(
         self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
     ) -> None:
+        own, data = self.description.group, cast(bytes, message)  # msgspec reads any buffer
         if group == ROUTE:
-            if book := decode(message, Gossip).book:  # type: ignore[arg-type]
+            if book := decode(data, Gossip).book:
                 self._note_cluster_id(source, book.id)
                 self._follow(book)
+        elif self._foreign and source.partition("/")[0] in self._foreign:
             return
-        if self._foreign and source.partition("/")[0] in self._foreign:
-            return
-        if group.endswith(releases.ROUTE):
-            if group == self.description.group + releases.ROUTE:
-                self._gate.hear(source, bytes(message), self._transport.reaches)
-                self._reconfigure()
-            return
-        if group.endswith(room.ROUTE):
-            if group == self.description.group + room.ROUTE:
-                self._gate.room.hear(source, bytes(message))
-            return
-        if group.endswith(direct.DIRECT_SUFFIX):
-            answer = direct.LOCAL_CODEC.decode(message)  # type: ignore[arg-type]
+        elif group == own:
+            self._host.receive(source, target, path, self._codec.decode(data))
+        elif group == own + releases.ROUTE:
+            self.gate.hear(source, data, self._transport.reaches)
+            self._reconfigure()
+        elif group == own + room.ROUTE:
+            self.gate.room.hear(source, data)
+        elif group == own + direct.DIRECT_SUFFIX:
+            answer = direct.LOCAL_CODEC.decode(data)
             if isinstance(answer, direct.ReadReply):
                 self.local.receive(answer)
-            return
-        self._host.receive(source, target, path, self._codec.decode(message))  # type: ignore[arg-type]
 
     async def close(self) -> None:
         """Close all links. Unsent commands fail definitely, and writes in flight indefinitely."""

@@ -58,18 +58,17 @@ from concur.serve.members.topology import (
     topology_of,
 )
 from concur.serve.net.addresses import CannotListen, split_address
+from concur.serve.net.links import Limits
 from concur.serve.net.resolve import await_own_name
 from concur.serve.net.routing import Router, reply_direct
-from concur.serve.net.tls import client_context, endpoint_context, server_context
-from concur.serve.net.transport import Limits, Transport
+from concur.serve.net.tls import client_context, listener_context, server_context
+from concur.serve.net.transport import Transport
 from concur.serve.ops.health import Health
 from concur.serve.ops.stalls import Stalls
 from concur.serve.ops.status import status_of
 from concur.serve.pipeline.submission import node_machine
 from concur.serve.replica.announcements import Commits
-from concur.serve.replica.direct import (
-    ReadServer,
-)
+from concur.serve.replica.direct import ReadServer
 from concur.serve.replica.divergence import Divergence
 from concur.serve.replica.maintenance import OwnNode
 from concur.serve.replica.marks import Marks
@@ -146,17 +145,16 @@ class Server:
         self.health = Health(self)
         self.capacity = Capacity(self, lambda: self._first.started, self._memory_of_groups)
         self.space = Fullness(self, self.capacity)
+        self.marks = Marks(self, self.commits)
+        self.bounded_clock = BoundedClock(self) if needs_bound(self.protocol) else None
+        self.shards = Shards(self) if shards_of(self.protocol, self.topology) else None
+        self.subscribers = Subscribers(self)
         self.services: tuple[Service, ...] = (
             self.peers, self.agreement, self.lineage, self.capacity, self.upgrades, self.divergence,
             self.clock, self.commits, self.space, Stalls(self), LogUpkeep(self), Scrub(self),
-            self.health,
+            self.health, self.marks, *filter(None, (self.bounded_clock, self.shards)),
+            self.subscribers,
         )  # fmt: skip
-        self.bounded_clock = BoundedClock(self) if needs_bound(self.protocol) else None
-        self.shards = Shards(self) if shards_of(self.protocol, self.topology) else None
-        self.marks = Marks(self, self.commits)
-        self.services += (self.marks,)
-        self.subscribers = Subscribers(self)
-        self.services += tuple(filter(None, (self.bounded_clock, self.shards, self.subscribers)))
         if isinstance(self._batch.inner, KeepsStore) and self.shards is None:
             self.services += (Retention(self, self._batch.inner, self.capacity.free_memory),)
         self.etcd: EtcdServer | None = None
@@ -320,7 +318,7 @@ class Server:
         gateways = sum(bool(server.config.listen.redis or server.etcd) for server in servers)
         for server in servers:
             server.addresses["peers"] = peers
-            tls = endpoint_context(*files) if files else None
+            tls = listener_context(*files[:2]) if files else None
             await server._start_group(tls, gateway_share(max(gateways, 1)))
         for name, address in self.nodes.items():
             if name != config.node:
@@ -615,10 +613,6 @@ class Server:
 
         self.host.invoke(operator, encode(order), on_outcome)
         return done
-
-    def alarms(self) -> list[str]:
-        """Return what makes this group unhealthy although it serves."""
-        return self.health.lines("alarm")
 
     def status(self) -> dict[str, Any]:
         """Return this node's status, as served at `/status`."""

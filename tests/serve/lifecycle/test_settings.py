@@ -301,7 +301,7 @@ def test_spellings_of_the_same_quorums_do_not_differ(tmp_path, caplog, spellings
                 await cluster.ready(*ALL)
                 for values in spellings:
                     await cluster.ask(Put("x", 1), protocol=MultiPaxos(**values))
-                assert not any(cluster[name].alarms() for name in ALL)
+                assert not any(cluster[name].health.lines("alarm") for name in ALL)
                 await cluster.crash(*ALL)
 
     play(main)

@@ -179,7 +179,7 @@ def test_a_renewal_without_the_name_of_the_node_shows_while_its_links_are_open(t
         async with Named(tmp_path, "ab", security=Security(*issue(tmp_path / "tls"))) as cluster:
             await cluster.start()
             issue(tmp_path / "tls", names=("a",))
-            assert not cluster["a"].alarms()
-            assert "the certificate of b does not name b" in cluster["b"].alarms()[0]
+            assert not cluster["a"].health.lines("alarm")
+            assert "the certificate of b does not name b" in cluster["b"].health.lines("alarm")[0]
 
     playing_on("asyncio")(main)

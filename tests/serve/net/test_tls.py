@@ -12,8 +12,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from concur.errors import BadInput
+from concur.serve.net.certificates import certificate_names
 from concur.serve.net.tls import (
-    certificate_names,
     check_exposure,
     client_context,
     is_mutual,

@@ -24,7 +24,7 @@ from concur.serve.net.frames import (
     control,
     header,
 )
-from concur.serve.net.transport import Limits
+from concur.serve.net.links import Limits
 from tests.polling import async_until
 from tests.scale import scaled
 from tests.serve.sites import (

@@ -17,8 +17,7 @@ from concur.serve.net.frames import (
     decode_control,
     header,
 )
-from concur.serve.net.links import URGENT_BYTES_MAX
-from concur.serve.net.transport import Limits
+from concur.serve.net.links import URGENT_BYTES_MAX, Limits
 from tests.polling import async_until
 from tests.serve.sites import RawPeer, Site, frame, hello, on_each_loop, pair, playing_on
 

@@ -174,8 +174,10 @@ def test_the_loss_of_a_flexible_quorum_is_named(tmp_path):
             await asyncio.gather(*map(cluster.launch, "abc"))
             for server in cluster.servers.values():
                 await async_until(server.alarms)
-                assert "needs 3 nodes (phase1_quorum), and c lost" in server.alarms()[0]
-                assert Remedy.RECOVER in server.alarms()[0]
+                assert (
+                    "needs 3 nodes (phase1_quorum), and c lost" in server.health.lines("alarm")[0]
+                )
+                assert Remedy.RECOVER in server.health.lines("alarm")[0]
 
     play(main)
     a, b, output = (str(tmp_path / name) for name in ("a", "b", "backup"))

@@ -73,7 +73,7 @@ def test_functions_commit_atomically_and_snapshots_stand_still(tmp_path):
             assert _clocks(nodes) == "clock error: at most 0 ms (shared)"
             await cluster.crash("s1")
             await async_until(
-                lambda: "shard 2 may be unavailable" in "".join(cluster["r1"].alarms())
+                lambda: "shard 2 may be unavailable" in "".join(cluster["r1"].health.lines("alarm"))
             )
             with pytest.raises(DefiniteError, match="no link to s1"):
                 await client.read(ReadOnly(KEYS), deadline_s=0.05)

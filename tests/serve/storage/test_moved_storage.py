@@ -210,7 +210,7 @@ def test_an_unusable_witness_is_a_warning_and_a_lost_snapshot_an_alarm(tmp_path,
             assert "CONCUR_WITNESS_DIR" in warning.advice
             (snapshot,) = (tmp_path / "a").glob("snapshot-*")
             snapshot.unlink()
-            (alarm,) = server.alarms()
+            (alarm,) = server.health.lines("alarm")
             assert f"has lost {snapshot.name}" in alarm
 
     play(scenario)

@@ -23,10 +23,7 @@ async def drain(server: Core, finish_clients: Callable[[], Awaitable[None]]) -> 
 
 async def _transfer_leadership(server: Core) -> None:
     """Transfer leadership to a reachable member, if this node is the leader."""
-
-    def reaches(id: str) -> bool:
-        return any(link.id == id and link.state == "up" for link in server.transport.links)
-
+    reaches = server.transport.reaches
     if server.leader != server.config.node or not server.handles(TransferLeadership):
         return
     able = [name for name in server.members if name not in server.protocol.witness_ids]

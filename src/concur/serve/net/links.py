@@ -33,6 +33,7 @@ import msgspec
 from concur.effects import CONGESTED_NS
 from concur.errors import BadInput
 from concur.serve.net.addresses import join_address
+from concur.serve.net.certificates import certificate_names
 from concur.serve.net.frames import (
     CONTROL_BYTES_MAX,
     FRAGMENT_BYTES_MAX,
@@ -57,7 +58,7 @@ from concur.serve.net.frames import (
 )
 from concur.serve.net.handshake import format_ids, other_restore, rejection_reason
 from concur.serve.net.sockets import SECONDS_MAX, Option, keep_alive, set_options
-from concur.serve.net.tls import certificate_names, describe_failure
+from concur.serve.net.tls import describe_failure
 from concur.serve.system.environment import env
 
 if TYPE_CHECKING:

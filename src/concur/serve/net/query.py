@@ -11,9 +11,9 @@ import ssl
 from concur._internal.inputs import ANSWER_BYTES_MAX
 from concur.errors import BadInput, ConcurError
 from concur.serve.net.addresses import split_address
+from concur.serve.net.certificates import certificate_names
 from concur.serve.net.frames import HEADER_BYTES, Answer, Query, control, decode_control
 from concur.serve.net.resolve import dial
-from concur.serve.net.tls import certificate_names
 
 ANSWER_S_MAX = 2.0
 

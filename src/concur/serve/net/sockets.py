@@ -3,6 +3,7 @@
 import socket
 import sys
 from collections.abc import Iterable
+from contextlib import suppress
 
 SECONDS_MAX = 3600
 """An upper bound for timeouts that kernels accept."""
@@ -29,9 +30,5 @@ def set_options(sock: "socket.socket | None", options: Iterable[Option]) -> None
     if sock is None:
         return
     for level, name, value in options:
-        option = getattr(socket, name, None)
-        if option is not None:
-            try:
-                sock.setsockopt(level, option, value)
-            except OSError:  # the constant exists, but the option is not supported
-                continue
+        with suppress(AttributeError, OSError):  # even an option with a constant may be unsupported
+            sock.setsockopt(level, getattr(socket, name), value)

@@ -20,7 +20,6 @@ from concur._internal.paths import FilePath, path_text
 from concur.errors import BadInput
 from concur.serve.net.addresses import is_loopback, split_address
 from concur.serve.net.certificates import Certificate
-from concur.serve.net.certificates import certificate_names as certificate_names
 from concur.serve.system.environment import env
 from concur.serve.system.paths import expand
 
@@ -144,13 +143,6 @@ class Renewing(ssl.SSLContext):
 def server_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Any:
     """Return a mutual-TLS context for accepting peers. Raises BadInput, naming the bad file."""
     return _context(ssl.PROTOCOL_TLS_SERVER, certificate, key, authority)
-
-
-def endpoint_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Any:
-    """Return `listener_context`, after checking that `authority` is usable. Raises BadInput."""
-    context = listener_context(certificate, key)
-    _load_authority(context, authority)
-    return context
 
 
 def listener_context(certificate: str | Path, key: str | Path) -> Renewing:

@@ -22,9 +22,8 @@ import ssl
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, NamedTuple
-
-import msgspec
 
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
@@ -37,28 +36,11 @@ from concur.serve.net.resolve import resolve
 from concur.serve.net.tls import check_exposure, is_mutual, on_bad_certificate
 from concur.serve.system.environment import env
 
-__all__ = ["Limits", "LinkStatus", "Peer", "Transport"]
-
 LISTEN_BACKLOG = 1024
 LAST_LOGGED_MAX = 1024
 """How many subjects' last log messages are remembered in order to suppress repeats."""
 
 Receive = Callable[[str, str, str, str, "bytes | memoryview"], None]
-
-
-class Peer(msgspec.Struct, frozen=True):
-    """A peer to dial.
-
-    Parameters
-    ----------
-    id : str
-        The peer's node id.
-    address : str
-        The address that it advertises, as `host:port`.
-    """
-
-    id: str
-    address: str
 
 
 class LinkStatus(NamedTuple):
@@ -82,6 +64,7 @@ class LinkStatus(NamedTuple):
     rtt_s: float | None
 
 
+@dataclass(kw_only=True, eq=False, repr=False)
 class Transport:
     """Sends frames to other processes and receives theirs.
 
@@ -132,45 +115,32 @@ class Transport:
         The topics for which every link counts as congested, so that nodes do not send them.
     """
 
-    def __init__(
-        self,
-        *,
-        cluster: str,
-        hosted: tuple[str, ...],
-        receive: Receive,
-        link: Callable[[str, bool], None] = lambda id, up: None,
-        limits: Limits = Limits(),  # noqa: B008  # frozen
-        server_tls: ssl.SSLContext | None = None,
-        client_tls: ssl.SSLContext | None = None,
-        verify_names: bool = True,
-        insecure: bool = False,
-        log: logging.Logger = get_logger("concur.serve.transport"),  # noqa: B008  # shared
-        answer: Callable[[bytes, frozenset[str] | None], bytes] | None = None,
-        restored: str | None = None,
-        release: str = "",
-        greet: Callable[[Hello], str] = lambda hello: "",
-        credentials: Callable[[str], bytes] = lambda id: b"",
-        refused: Callable[[str], None] = lambda id: None,
-    ) -> None:
-        self.identity = Identity(cluster, hosted, env.random_bytes(16), restored, release)
-        self.receive = receive
-        self.answer = answer
-        self.greet = greet
-        self.refused = refused
-        self.credentials = credentials
-        self.limits = limits
-        self.server_tls = server_tls
-        self.client_tls = client_tls
-        self.verify_names = verify_names
-        self.insecure = insecure
-        self.log = log
+    cluster: str
+    hosted: tuple[str, ...]
+    receive: Receive
+    link: Callable[[str, bool], None] = lambda id, up: None
+    limits: Limits = Limits()  # noqa: RUF009  # frozen
+    server_tls: ssl.SSLContext | None = None
+    client_tls: ssl.SSLContext | None = None
+    verify_names: bool = True
+    insecure: bool = False
+    log: logging.Logger = get_logger("concur.serve.transport")  # noqa: RUF009  # shared
+    answer: Callable[[bytes, frozenset[str] | None], bytes] | None = None
+    restored: str | None = None
+    release: str = ""
+    greet: Callable[[Hello], str] = lambda hello: ""
+    credentials: Callable[[str], bytes] = lambda id: b""
+    refused: Callable[[str], None] = lambda id: None
+
+    def __post_init__(self) -> None:
+        process = env.random_bytes(16)
+        self.identity = Identity(self.cluster, self.hosted, process, self.restored, self.release)
         self.counters: Counter[str] = Counter()
         self.failures: dict[str, Failure] = {}
         self.held_topics: set[str] = set()
         self.loop = asyncio.get_running_loop()
         self.dirty: list[Link] = []
         self.partial_bytes = 0
-        self._notify = link
         self._servers: list[asyncio.Server] = []
         self._diallers: dict[str, Dialler] = {}
         self._connections: dict[Link, None] = {}  # an ordered set
@@ -179,8 +149,7 @@ class Transport:
         self._out: dict[str, Link] = {}
         self._last_logged: dict[str, str] = {}
         self._closed = False
-        self._all_closed = asyncio.Event()
-        self._ping_timer = self.loop.call_later(limits.ping_s, self._ping_round)
+        self._ping_timer = self.loop.call_later(self.limits.ping_s, self._ping_round)
 
     # --- public interface -------------------------------------------------------------------------
 
@@ -195,12 +164,9 @@ class Transport:
         reporting = on_bad_certificate.set(self._log_bad_certificate)
         try:
             # Bind only the first address of a name, or port 0 would yield several ports.
+            first, tls = (await resolve(host))[0], self.tls_arguments(self.server_tls)
             server = await self.loop.create_server(
-                lambda: Link(self),
-                (await resolve(host))[0],
-                port,
-                backlog=LISTEN_BACKLOG,
-                **self.tls_arguments(self.server_tls),
+                lambda: Link(self), first, port, backlog=LISTEN_BACKLOG, **tls
             )
         except OSError as error:
             raise cannot_listen("peers", address, error) from None
@@ -307,19 +273,10 @@ class Transport:
     @property
     def links(self) -> list[LinkStatus]:
         """The status of each dialled peer, followed by that of all other reachable ids."""
-        rows = []
-        for id in self._diallers:
-            link = self._out.get(id)
-            rows.append(
-                LinkStatus(id, "dialling", 0, None)
-                if link is None
-                else LinkStatus(id, "up", link.queued, link.rtt_s)
-            )
+        rows = {id: LinkStatus(id, "dialling", 0, None) for id in self._diallers}
         for id, link in self._out.items():
-            if id not in self._diallers:
-                state = "up" if link.dialled else "accepted"
-                rows.append(LinkStatus(id, state, link.queued, link.rtt_s))
-        return rows
+            rows[id] = LinkStatus(id, "up" if link.dialled else "accepted", link.queued, link.rtt_s)
+        return list(rows.values())
 
     async def close(self) -> None:
         """Close all links gracefully, waiting until the peers have read everything or timed out."""
@@ -335,10 +292,9 @@ class Transport:
                 link.shut_down()
             else:
                 link.abort()
-        self._all_closed.clear()
         if self._connections:
             # This terminates, because each link aborts itself after `handshake_s`.
-            await self._all_closed.wait()
+            await asyncio.wait([link.ended for link in self._connections])
         for server in self._servers:
             await server.wait_closed()
         self._diallers.clear()
@@ -361,8 +317,6 @@ class Transport:
         """Unregister a closed connection."""
         del self._connections[link]
         self._accepted -= not link.dialled
-        if not self._connections:
-            self._all_closed.set()
 
     def drop_the_largest(self) -> None:
         """Drop the link that holds the most bytes of partial frames, so that the fewest are
@@ -457,9 +411,9 @@ class Transport:
         else:
             self._out[id] = link
         if before is not None:
-            self._notify(id, False)
+            self.link(id, False)
         if link is not None:
-            self._notify(id, True)
+            self.link(id, True)
 
     def _choose_for_process(self, id: str) -> None:
         """Reselect the links of all ids in the process of `id`, after dialling starts or stops."""

@@ -1,5 +1,7 @@
 """A histogram of durations with power-of-two buckets, cheap enough to be always on."""
 
+from itertools import accumulate
+
 BUCKETS = 28
 """Covers durations from under a microsecond to over a minute."""
 
@@ -24,11 +26,8 @@ class DurationHistogram:
 
     def buckets(self) -> list[tuple[float, int]]:
         """Return (upper bound in seconds, cumulative count) pairs. The last bound is infinite."""
-        buckets, below = [], 0
-        for k, count in enumerate(self.counts):
-            below += count
-            buckets.append(((1 << k) * 1e-6 if k < BUCKETS - 1 else float("inf"), below))
-        return buckets
+        bounds = [*((1 << k) * 1e-6 for k in range(BUCKETS - 1)), float("inf")]
+        return list(zip(bounds, accumulate(self.counts), strict=True))
 
     def quantile_s(self, share: float) -> float | None:
         """Return the `share` quantile, interpolated within its bucket, or None if empty."""

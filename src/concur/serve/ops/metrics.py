@@ -56,129 +56,129 @@ class NodeCollector(Collector):
         self.server, self.findings = server, findings
 
     def collect(self) -> Iterator[Metric]:
-        yield from self._node()
-        yield from self._health()
-        yield from self._comparison()
-        yield from self._host()
-        yield from self._storage()
-        yield from self._network()
-        yield from self._clients()
+        yield from _health(self.server, self.findings)
+        for section in (_node, _comparison, _host, _storage, _network, _clients):
+            yield from section(self.server)
         for service in self.server.services:
             yield from (_gauge(*each) for each in service.gauges())
 
-    def _node(self) -> Iterator[Metric]:
-        server = self.server
-        config, release = server.config, own_release()
-        yield _gauges(
-            "node_info", "The node's identity; always 1.", "cluster node protocol machine",
-            {(config.cluster, config.node, config.protocol, config.machine): 1},
-        )  # fmt: skip
-        build = {(release.name, str(release.level)): 1}
-        yield _gauges("build_info", "The node's release; always 1.", "version feature_level", build)
-        status = server.replica_status()
-        yield _gauge("is_leader", "Whether this node is the leader.", status.leads)
-        sizes = server.shards.sizes() if server.shards else {}
-        executed = sizes.pop("executed", server.committed.executed)
-        yield _gauge("executed_commands", "Commands executed here.", executed)
-        for name, size in sizes.items():
-            yield _gauge(f"shard_{name}", "The number in this node's copy of its shard.", size)
-        if server.bounded_clock is not None:
-            error_s = server.bounded_clock.error_s()
-            bound = float("inf") if error_s is None else error_s
-            yield _gauge("clock_error_seconds", "The bound on the clock's error.", bound)
-        known = bool(status.leader or status.leads)
-        yield _gauge("knows_leader", "Whether this node knows a leader.", known)
-        if paths := server.fast_path():
-            counts = {"fast": paths[0], "slow": paths[1] - paths[0]}
-            yield _counters("submitted_commands", "Commands submitted here.", "path", counts)
-        if status.queued_commands is not None:
-            yield _gauge("queue_length", "Commands queued at this node.", status.queued_commands)
-        if status.queued_reads is not None:
-            yield _gauge("reads_length", "Reads queued at this node.", status.queued_reads)
 
-    def _health(self) -> Iterator[Metric]:
-        health = self.server.health
-        yield _gauge("ready", "Whether the node can serve.", not why_unready(self.findings))
-        counts = Counter((each.check, each.severity) for each in self.findings)
-        yield _gauges("findings", "What health checks have found.", "check severity", counts)
-        text = "Time from the submission of a gateway's batch of requests to its outcome."
-        yield _histogram("request_seconds", text, health.request_times)
-        if health.tls is not None:
-            own = health.tls.certificate
-            ends = {("certificate",): own.end_s, ("authority",): own.authority_end_s}
-            text = "When the certificate in use, or its authority, expires."
-            yield _gauges("certificate_expiry_timestamp_seconds", text, "file", ends)
+def _node(server: "Server") -> Iterator[Metric]:
+    config, release = server.config, own_release()
+    yield _gauges(
+        "node_info", "The node's identity; always 1.", "cluster node protocol machine",
+        {(config.cluster, config.node, config.protocol, config.machine): 1},
+    )  # fmt: skip
+    build = {(release.name, str(release.level)): 1}
+    yield _gauges("build_info", "The node's release; always 1.", "version feature_level", build)
+    status = server.replica_status()
+    yield _gauge("is_leader", "Whether this node is the leader.", status.leads)
+    sizes = server.shards.sizes() if server.shards else {}
+    executed = sizes.pop("executed", server.committed.executed)
+    yield _gauge("executed_commands", "Commands executed here.", executed)
+    for name, size in sizes.items():
+        yield _gauge(f"shard_{name}", "The number in this node's copy of its shard.", size)
+    if server.bounded_clock is not None:
+        error_s = server.bounded_clock.error_s()
+        bound = float("inf") if error_s is None else error_s
+        yield _gauge("clock_error_seconds", "The bound on the clock's error.", bound)
+    known = bool(status.leader or status.leads)
+    yield _gauge("knows_leader", "Whether this node knows a leader.", known)
+    if paths := server.fast_path():
+        counts = {"fast": paths[0], "slow": paths[1] - paths[0]}
+        yield _counters("submitted_commands", "Commands submitted here.", "path", counts)
+    if status.queued_commands is not None:
+        yield _gauge("queue_length", "Commands queued at this node.", status.queued_commands)
+    if status.queued_reads is not None:
+        yield _gauge("reads_length", "Reads queued at this node.", status.queued_reads)
 
-    def _comparison(self) -> Iterator[Metric]:
-        service = self.server.divergence
-        yield _gauge("diverged", "Whether two replicas' states differ.", bool(service.alarms()))
-        yield _gauge("digest_enabled", "Whether states are compared.", not service.why_off())
-        agreed = "When all members last had the same digest; 0 if not since the start."
-        yield _gauge("digest_agreed_timestamp_seconds", agreed, service.agreed_at_s or 0)
-        yield _counter("digest_mismatches", "Digests that differed.", service.mismatches)
 
-    def _host(self) -> Iterator[Metric]:
-        host = self.server.host
-        counters = host.counters
-        for name, (metric, text) in COUNTED.items():
-            yield _counter(metric, text, counters[name])
-        others = {
-            name: count
-            for name, count in counters.items()
-            if name not in COUNTED and not name.startswith(DROPPED)
-        }
-        yield _counters("observations", "Observations emitted by nodes.", "name", others)
-        yield _gauge("inbox_length", "Events waiting for a turn.", host.inbox_length)
-        yield _histogram("sync_seconds", "Duration of journal syncs.", host.watchdog.sync_times)
-        yield _counters("cpu_seconds", "CPU time of this process.", "layer", profiler.cpu_s)
-        yield _gauge("failed", "Whether the node has fail-stopped.", host.failed.done())
+def _health(server: "Server", findings: Sequence[Finding]) -> Iterator[Metric]:
+    health = server.health
+    yield _gauge("ready", "Whether the node can serve.", not why_unready(findings))
+    counts = Counter((each.check, each.severity) for each in findings)
+    yield _gauges("findings", "What health checks have found.", "check severity", counts)
+    text = "Time from the submission of a gateway's batch of requests to its outcome."
+    yield _histogram("request_seconds", text, health.request_times)
+    if health.tls is not None:
+        own = health.tls.certificate
+        ends = {("certificate",): own.end_s, ("authority",): own.authority_end_s}
+        text = "When the certificate in use, or its authority, expires."
+        yield _gauges("certificate_expiry_timestamp_seconds", text, "file", ends)
 
-    def _storage(self) -> Iterator[Metric]:
-        store = self.server.store
-        yield _gauge("journal_bytes", "Size of the journal on disk.", store.journal.size)
-        yield _gauge("journal_segments", "Segment files of the journal.", store.journal.segments)
-        yield _gauge("snapshot_bytes", "Size of the last saved snapshot.", store.snapshot_bytes)
-        yield _gauge("snapshot_bytes_max", "Size limit of a snapshot.", SNAPSHOT_BYTES_MAX)
-        failures = "Failed attempts to save a snapshot."
-        yield _counter("snapshot_failures", failures, store.saver.failures)
-        yield _gauge("set_aside_bytes", "Size of damaged files set aside.", store.set_aside_bytes)
 
-    def _network(self) -> Iterator[Metric]:
-        host, transport = self.server.host, self.server.transport
-        yield _counter("messages_sent", "Messages that nodes sent to other processes.", host.sent)
-        dropped = {
-            name.removeprefix(DROPPED): count
-            for counters in (host.counters, transport.counters)
-            for name, count in counters.items()
-            if name.startswith(DROPPED)
-        }
-        # The transport counts the same drops, with a separate reason for each.
-        dropped.pop("no link, or it is full", None)
-        yield _counters("messages_dropped", "Messages that were dropped.", "reason", dropped)
-        rest = {n: count for n, count in transport.counters.items() if not n.startswith(DROPPED)}
-        yield _counters("transport_events", "Transport events.", "event", rest)
-        # Other roles share their replica's link, and clients are transient.
-        links = {(link.id,): link for link in transport.links if link.id in self.server.nodes}
-        up = {peer: link.state == "up" for peer, link in links.items()}
-        yield _gauges("link_up", "Whether a peer is connected.", "peer", up)
-        queued = {peer: link.queued_bytes for peer, link in links.items()}
-        yield _gauges("link_queued_bytes", "Bytes queued for a peer.", "peer", queued)
-        rtt = {peer: link.rtt_s for peer, link in links.items()}
-        yield _gauges("link_round_trip_seconds", "The last round trip to a peer.", "peer", rtt)
+def _comparison(server: "Server") -> Iterator[Metric]:
+    service = server.divergence
+    yield _gauge("diverged", "Whether two replicas' states differ.", bool(service.alarms()))
+    yield _gauge("digest_enabled", "Whether states are compared.", not service.why_off())
+    agreed = "When all members last had the same digest; 0 if not since the start."
+    yield _gauge("digest_agreed_timestamp_seconds", agreed, service.agreed_at_s or 0)
+    yield _counter("digest_mismatches", "Digests that differed.", service.mismatches)
 
-    def _clients(self) -> Iterator[Metric]:
-        if self.server.redis is not None:
-            gateway = self.server.redis.gateway
-            yield _gauge("client_connections", "Connected Redis clients.", len(gateway.connections))
-            yield _counters("gateway_events", "Redis gateway events.", "event", gateway.counters)
-        if self.server.etcd is not None and self.server.etcd.serves:
-            etcd = self.server.etcd.gateway
-            events = etcd.pipeline.counters
-            yield _gauge("etcd_connections", "Connected etcd clients.", len(etcd.connections))
-            yield _gauge("etcd_watchers", "Watchers of etcd clients.", etcd.watches.count)
-            yield _counters(
-                "etcd_events", "etcd gateway events.", "event", {**etcd.counters, **events}
-            )
+
+def _host(server: "Server") -> Iterator[Metric]:
+    host = server.host
+    counters = host.counters
+    for name, (metric, text) in COUNTED.items():
+        yield _counter(metric, text, counters[name])
+    others = {
+        name: count
+        for name, count in counters.items()
+        if name not in COUNTED and not name.startswith(DROPPED)
+    }
+    yield _counters("observations", "Observations emitted by nodes.", "name", others)
+    yield _gauge("inbox_length", "Events waiting for a turn.", host.inbox_length)
+    yield _histogram("sync_seconds", "Duration of journal syncs.", host.watchdog.sync_times)
+    yield _counters("cpu_seconds", "CPU time of this process.", "layer", profiler.cpu_s)
+    yield _gauge("failed", "Whether the node has fail-stopped.", host.failed.done())
+
+
+def _storage(server: "Server") -> Iterator[Metric]:
+    store = server.store
+    yield _gauge("journal_bytes", "Size of the journal on disk.", store.journal.size)
+    yield _gauge("journal_segments", "Segment files of the journal.", store.journal.segments)
+    yield _gauge("snapshot_bytes", "Size of the last saved snapshot.", store.snapshot_bytes)
+    yield _gauge("snapshot_bytes_max", "Size limit of a snapshot.", SNAPSHOT_BYTES_MAX)
+    failures = "Failed attempts to save a snapshot."
+    yield _counter("snapshot_failures", failures, store.saver.failures)
+    yield _gauge("set_aside_bytes", "Size of damaged files set aside.", store.set_aside_bytes)
+
+
+def _network(server: "Server") -> Iterator[Metric]:
+    host, transport = server.host, server.transport
+    yield _counter("messages_sent", "Messages that nodes sent to other processes.", host.sent)
+    dropped = {
+        name.removeprefix(DROPPED): count
+        for counters in (host.counters, transport.counters)
+        for name, count in counters.items()
+        if name.startswith(DROPPED)
+    }
+    # The transport counts the same drops, with a separate reason for each.
+    dropped.pop("no link, or it is full", None)
+    yield _counters("messages_dropped", "Messages that were dropped.", "reason", dropped)
+    rest = {n: count for n, count in transport.counters.items() if not n.startswith(DROPPED)}
+    yield _counters("transport_events", "Transport events.", "event", rest)
+    # Other roles share their replica's link, and clients are transient.
+    links = {(link.id,): link for link in transport.links if link.id in server.nodes}
+    up = {peer: link.state == "up" for peer, link in links.items()}
+    yield _gauges("link_up", "Whether a peer is connected.", "peer", up)
+    queued = {peer: link.queued_bytes for peer, link in links.items()}
+    yield _gauges("link_queued_bytes", "Bytes queued for a peer.", "peer", queued)
+    rtt = {peer: link.rtt_s for peer, link in links.items()}
+    yield _gauges("link_round_trip_seconds", "The last round trip to a peer.", "peer", rtt)
+
+
+def _clients(server: "Server") -> Iterator[Metric]:
+    if server.redis is not None:
+        gateway = server.redis.gateway
+        yield _gauge("client_connections", "Connected Redis clients.", len(gateway.connections))
+        yield _counters("gateway_events", "Redis gateway events.", "event", gateway.counters)
+    if server.etcd is not None and server.etcd.serves:
+        etcd = server.etcd.gateway
+        events = etcd.pipeline.counters
+        yield _gauge("etcd_connections", "Connected etcd clients.", len(etcd.connections))
+        yield _gauge("etcd_watchers", "Watchers of etcd clients.", etcd.watches.count)
+        yield _counters("etcd_events", "etcd gateway events.", "event", {**etcd.counters, **events})
 
 
 def _gauge(name: str, text: str, value: float) -> Metric:
