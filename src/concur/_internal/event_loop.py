@@ -1,7 +1,7 @@
-"""Run a coroutine on the fastest event loop that is installed."""
+"""Run a coroutine on an event loop, wait for a condition there, and end tasks."""
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -15,3 +15,30 @@ def run_loop(main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         return asyncio.run(main())
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(main())
+
+
+def run_ungrouped(main: Coroutine[Any, Any, T]) -> T:
+    """Like `asyncio.run`, but raise the first error of a task group as itself."""
+    try:
+        return asyncio.run(main)
+    except ExceptionGroup as group:
+        error: Exception = group
+        while isinstance(error, ExceptionGroup):
+            error = error.exceptions[0]
+        raise error from error.__cause__
+
+
+async def poll_until(condition: Callable[[], object], within_s: float, every_s: float) -> bool:
+    """Return True as soon as `condition` holds, or False once `within_s` have passed."""
+    now = asyncio.get_running_loop().time
+    until_s = now() + within_s
+    while not (holds := condition()) and now() < until_s:
+        await asyncio.sleep(every_s)
+    return bool(holds)
+
+
+async def cancel_all(tasks: Collection[asyncio.Task[Any]]) -> None:
+    """Cancel `tasks`, and wait until they have ended in whatever way."""
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)

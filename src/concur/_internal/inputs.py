@@ -10,6 +10,8 @@ import itertools
 import os
 import re
 import tomllib
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -44,6 +46,15 @@ _LONG_KEY = re.compile(
     rf"""(?:\.[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+){{{KEY_PARTS_MAX}}}"""
 )
 _NOT_A_BRACKET = re.compile(rb'"(?:[^"\\]++|\\.)*+"?|[^"\[\]{}]++', re.DOTALL)
+
+
+@contextmanager
+def expecting(where: object, expected: str) -> Iterator[None]:
+    """Turn an OSError in the block into BadInput, which says what was `expected` at `where`."""
+    try:
+        yield
+    except OSError as error:
+        raise BadInput(f"{where}: {error.strerror}, expected {expected}") from None
 
 
 def read_bytes(path: str | Path, where: str, bytes_max: int = BYTES_MAX) -> bytes:

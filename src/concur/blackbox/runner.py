@@ -11,6 +11,7 @@ from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Any
 
+from concur._internal.event_loop import run_ungrouped
 from concur._internal.output import write_whole
 from concur._internal.rng import Stream
 from concur.blackbox.judge import judge
@@ -69,12 +70,7 @@ def run(system: System, *, progress: Callable[[str], None] | None = None, **opti
     driver = _Driver(cluster)
     try:
         with cluster.after_kill:
-            asyncio.run(driver.run())
-    except ExceptionGroup as group:
-        error: Exception = group
-        while isinstance(error, ExceptionGroup):
-            error = error.exceptions[0]
-        raise error from error.__cause__
+            run_ungrouped(driver.run())
     except KeyboardInterrupt as stop:
         stop.add_note(f"The logs and the unchecked history are in {cluster.directory}")
         raise

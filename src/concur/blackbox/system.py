@@ -152,11 +152,14 @@ class Cluster(ABC):
 
     def check(self) -> "tuple[Verdict, Explanation | None]":
         """Check the history, after the event loop has ended."""
-        history, budget_s = self.recorder.history, self.options.budget_s
-        verdict = check(history, "", budget_s, steps_within(budget_s))
-        if verdict.valid is not False:
+        if (verdict := self.verdict()).valid is not False:
             return verdict, None
-        return verdict, histories.explain(history, "", verdict, budget_s)
+        return verdict, histories.explain(self.recorder.history, "", verdict, self.options.budget_s)
+
+    def verdict(self) -> Verdict:
+        """Return the checker's verdict: by default, on linearizability."""
+        budget_s = self.options.budget_s
+        return check(self.recorder.history, "", budget_s, steps_within(budget_s))
 
     def node_of(self, number: int) -> str:
         """Return the node that got an operation. By default, processes take the nodes in turn."""

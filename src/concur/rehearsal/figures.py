@@ -100,7 +100,7 @@ def side_by_side(measured: Rehearsal, predicted: Figures) -> str:
     if measured.lost is not None:
         outage = _cells(predicted.write_outage_s, measured.write_outage_s)
         rows.append((f"write outage s, losing {measured.lost}", *outage))
-    rows += _traffic_rows(predicted, measured)
+    rows += _traffic_rows(predicted.bytes_per_s, measured.bytes_per_s)
     width = max(len(row[0]) for row in rows)
     lines = [f"{row[0]:<{width}}" + "".join(f"{cell:>12}" for cell in row[1:]) for row in rows]
     lines = [line + remark for line, remark in zip_longest(lines, remarks, fillvalue="")]
@@ -137,15 +137,11 @@ def between_sites(rates: Iterable[tuple[str, str, float]]) -> dict[str, dict[str
     return found
 
 
-def _traffic_rows(*columns: Figures) -> Iterator[tuple[str, str, str, str]]:
+def _traffic_rows(*columns: dict[str, dict[str, float]]) -> Iterator[tuple[str, str, str, str]]:
     """Yield the traffic of each pair of sites that has a hundredth of it, and the total."""
     rates = [
-        {
-            (a, b): rate / 1e3
-            for a, targets in one.bytes_per_s.items()
-            for b, rate in targets.items()
-        }
-        for one in columns
+        {(a, b): rate / 1e3 for a, targets in sources.items() for b, rate in targets.items()}
+        for sources in columns
     ]
     totals = [sum(each.values()) for each in rates]
     for pair in sorted(rates[0] | rates[1]):

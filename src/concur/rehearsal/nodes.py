@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -18,23 +19,22 @@ WAIT_S_MAX = 30.0
 POLL_S = 0.05
 
 
+@dataclass
 class Nodes:
     """The cluster of `configs`. Its clients use the Python client, or the Redis `gateway`."""
+
+    configs: list[NodeConfig]
+    delays: Delays
+    gateway: bool
+    progress: Callable[[str], None]
 
     in_flight_max = IN_FLIGHT_MAX
     threads_per_message = 1
     version = ""
 
-    def __init__(
-        self,
-        configs: list[NodeConfig],
-        delays: Delays,
-        gateway: bool,
-        progress: Callable[[str], None],
-    ) -> None:
-        self.configs, self.delays, self.gateway, self.progress = configs, delays, gateway, progress
-        self.protocol, self.voters = configs[0].make_protocol(), len(configs[0].founders)
-        self.staleness_s = configs[0].parameters.get("staleness_s") or None
+    def __post_init__(self) -> None:
+        self.protocol, self.voters = self.configs[0].make_protocol(), len(self.configs[0].founders)
+        self.staleness_s = self.configs[0].parameters.get("staleness_s") or None
 
     async def start(self, opened: AsyncExitStack) -> None:
         """Start the servers, which end with `opened`. Raises BadInput."""
@@ -51,9 +51,8 @@ class Nodes:
         self._cluster.kill(nodes)
 
     async def _connect(self, name: str) -> AsyncClient:
-        first = self.configs[0]
         return await AsyncClient.connect(
-            first.base, protocol=first.make_protocol(), name=name, staleness_s=self.staleness_s
+            self.configs[0].base, protocol=self.protocol, name=name, staleness_s=self.staleness_s
         )
 
     async def sender(self, name: str, opened: AsyncExitStack) -> Send:

@@ -11,6 +11,7 @@ from functools import partial
 from itertools import chain, islice
 from pathlib import Path
 
+from concur._internal.event_loop import poll_until, run_ungrouped
 from concur.comparison.setting import load_and_machine
 from concur.errors import BadInput, IndefiniteError, between
 from concur.faults.episodes import failover_s
@@ -138,13 +139,7 @@ def run_once(rehearsal: "Run", lose: Lose, seconds: float, settle_s: float) -> R
             await rehearsal.cluster.start(opened)
             return await rehearsal.run(lose, seconds, settle_s)
 
-    try:
-        return asyncio.run(run())
-    except ExceptionGroup as group:  # report a client's error as itself
-        error: Exception = group
-        while isinstance(error, ExceptionGroup):
-            error = error.exceptions[0]
-        raise error from None
+    return run_ungrouped(run())
 
 
 class Run:
@@ -237,12 +232,12 @@ class Run:
     async def _await_answers(self, since_ns: int) -> bool:
         """Return whether each region gets answers to reads and writes sent after `since_ns`."""
         served = [region.served_ns for region in self.regions.values()]
-        with suppress(TimeoutError):
-            async with asyncio.timeout(max(WAIT_S_MAX, 4 * failover_s(self.cluster.protocol))):
-                while any(ns <= since_ns for kinds in served for ns in kinds.values()):
-                    await asyncio.sleep(POLL_S)
-                return True
-        return False
+        within_s = max(WAIT_S_MAX, 4 * failover_s(self.cluster.protocol))
+        return await poll_until(
+            lambda: all(ns > since_ns for kinds in served for ns in kinds.values()),
+            within_s,
+            POLL_S,
+        )
 
     async def _measure(self, seconds: float, settle_s: float) -> dict[str, Latency]:
         """Let the cluster settle, and return the latency of the answers of the next `seconds`."""

@@ -54,7 +54,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from concur._internal.inputs import read_toml
+from concur._internal.inputs import expecting, read_toml
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.node import Config
@@ -80,7 +80,6 @@ from concur.serve.system.paths import expand
 from concur.serve.system.shared_file import check_unshared, specialise
 from concur.status import status_problem
 
-FILE_BYTES_MAX = 1 << 20
 NODES_MAX = 100
 SECRET_BYTES_MAX = 4096
 NAME = r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}"
@@ -177,11 +176,8 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
         if not name:
             return ""
         path = self.path(name)
-        try:
-            with path.open("rb") as file:
-                data = file.read(SECRET_BYTES_MAX + 1)
-        except OSError as error:
-            raise BadInput(f"{path}: {error.strerror}, expected a readable file") from None
+        with expecting(path, "a readable file"), path.open("rb") as file:
+            data = file.read(SECRET_BYTES_MAX + 1)
         first = data.removeprefix(codecs.BOM_UTF8).split(b"\n", 1)[0].strip()
         if not first or len(data) > SECRET_BYTES_MAX:
             raise BadInput(f"{path}: expected a secret of 1 to {SECRET_BYTES_MAX} bytes")
@@ -317,7 +313,7 @@ def read_chosen(paths: list[Path], node: str | None = None) -> list[NodeConfig]:
 
 def read_any(path: str | Path) -> NodeConfig:
     """Like `read`, for a caller that needs only what all nodes have in common."""
-    nodes = read_toml(expand(path), str(path), FILE_BYTES_MAX).get("nodes")
+    nodes = read_toml(expand(path), str(path)).get("nodes")
     return read(path, node=next(iter(nodes), None) if isinstance(nodes, dict) else None)
 
 
@@ -327,7 +323,7 @@ def read(path: str | Path, join: tuple[str, ...] = (), node: str | None = None) 
     `join` is added to the file's addresses to join. `node` is used if the file names none.
     """
     path = expand(path)
-    plain = read_toml(path, str(path), FILE_BYTES_MAX)
+    plain = read_toml(path, str(path))
     check_fields(plain, str(path))
     _choose_node(plain, node, path)
     if isinstance(plain.get("join"), str):
@@ -364,16 +360,13 @@ def _choose_node(plain: dict[str, Any], node: str | None, path: Path) -> None:
 
 def _tables(plain: dict[str, Any], where: str) -> list[tuple[str, dict[str, Any], Any]]:
     """Return the place, contents and type of each table that has fixed fields."""
-    groups = plain.get("groups")
-    tables = [
+    tables: list[tuple[str, Any, Any]] = [
         (where, plain, NodeConfig),
         (f"{where}: listen", plain.get("listen"), Listen),
         (f"{where}: security", plain.get("security"), Security),
-        *(
-            (f"{where}: groups.{name}", table, Group)
-            for name, table in (groups.items() if isinstance(groups, dict) else ())
-        ),
     ]
+    if isinstance(groups := plain.get("groups"), dict):
+        tables += [(f"{where}: groups.{name}", table, Group) for name, table in groups.items()]
     return [(here, table, kind) for here, table, kind in tables if isinstance(table, dict)]
 
 
@@ -448,13 +441,11 @@ def _check_preferred_leader(config: NodeConfig, where: str) -> None:
     protocol = config.make_protocol()
     able = leader_candidates(protocol, topology_of(protocol, config.founders, config.replicas))
     listed = [node for node in able if node in config.nodes]
+    here = f"{where}: preferred_leader {config.preferred_leader!r}"
+    if not listed:
+        raise BadInput(f"{here}, but no node can take over on request")
     if config.preferred_leader not in listed:
-        why = (
-            f"expected one of {', '.join(listed)}"
-            if listed
-            else "but no node can take over on request"
-        )
-        raise BadInput(f"{where}: preferred_leader {config.preferred_leader!r}, {why}")
+        raise BadInput(f"{here}, expected one of {', '.join(listed)}")
 
 
 def _check_names(config: NodeConfig, where: str) -> None:

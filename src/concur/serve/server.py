@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
+from concur._internal.event_loop import cancel_all
 from concur._internal.loggers import get_logger
 from concur.base import Role
 from concur.effects import Decide, Observe, Outcome, Start
@@ -179,7 +180,8 @@ class Server:
         self._first: Server = self
         self.others = tuple(map(Server, config.others()))
         for other in self.others:
-            other.directory, other._first = self.directory, self
+            other.directory = other.changes.directory = self.directory
+            other._first = self
         self.groups: dict[str, Server] = {each.config.group: each for each in (self, *self.others)}
 
     def use_config(self, config: NodeConfig) -> None:
@@ -248,10 +250,6 @@ class Server:
             self.directory.load(self.directory.stored)
             book.write(Disk(self._storage[0]), self.directory.stored)
 
-    def open_store(self, arrival: startup.Arrival | None = None) -> Store:
-        """Open this group's storage, as wiped if it is lost and the protocol can recover."""
-        return startup.open_store(self, arrival)
-
     # --- start and stop ---------------------------------------------------------------------------
 
     async def start(self) -> None:
@@ -291,7 +289,7 @@ class Server:
             )
         self.waiting = ""
         for server in servers:
-            server.store = server.open_store(arrival if server is self else None)
+            server.store = startup.open_store(server, arrival if server is self else None)
             self._opened.callback(server.store.close)
             for service in server.services:
                 service.load()
@@ -312,7 +310,7 @@ class Server:
             )  # fmt: skip
             self._opened.callback(server.reads.stop)
             self._opened.callback(server.host.stop)
-            self._opened.push_async_callback(server._cancel_tasks)
+            self._opened.push_async_callback(cancel_all, server._tasks)
         self.listen_address = config.listen.peers or self.nodes[config.node]
         peers = await transport.listen(self.listen_address)
         gateways = sum(bool(server.config.listen.redis or server.etcd) for server in servers)
@@ -357,11 +355,6 @@ class Server:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(on_done)
-
-    async def _cancel_tasks(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _retry_snapshots(self) -> None:
         """Retry a failed snapshot when no sync does: a full log writes nothing until it is cut."""

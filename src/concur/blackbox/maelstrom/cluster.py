@@ -29,7 +29,6 @@ from concur.histories.verdict import Verdict
 
 if TYPE_CHECKING:
     from concur.blackbox.maelstrom.system import Maelstrom
-    from concur.histories.explanation import Explanation
 
 INIT_S = 10.0
 REPLY_BYTES_MAX = 128 << 20
@@ -109,13 +108,10 @@ class MaelstromCluster(Cluster):
             body = excerpt(msgspec.json.encode({"type": request.f, **request.fields}))
             self.doubts.append(f"no node served the final request {body}")
 
-    def check(self) -> "tuple[Verdict, Explanation | None]":
+    def verdict(self) -> Verdict:
         if self.system.workload == "lin-kv":
-            return super().check()
-        verdict = self._tally() if self._checker else self._check_transactions()
-        if verdict.valid is not False:
-            return verdict, None
-        return verdict, histories.explain(self.history, "", verdict, self.options.budget_s)
+            return super().verdict()
+        return self._tally() if self._checker else self._check_transactions()
 
     def messages(self, times_ns: Sequence[int]) -> Sequence[Message]:
         return self.router.journal.around(times_ns)

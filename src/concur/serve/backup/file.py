@@ -23,7 +23,7 @@ from typing import Annotated, Any, BinaryIO, NamedTuple
 
 import msgspec
 
-from concur._internal.inputs import ANSWER_BYTES_MAX
+from concur._internal.inputs import ANSWER_BYTES_MAX, expecting
 from concur._internal.output import AtomicFile
 from concur._internal.steps import finish
 from concur.errors import BadInput
@@ -150,11 +150,8 @@ def pieces_of(file: BinaryIO | BufferedIOBase, size: int = sys.maxsize) -> Itera
 def verify(path: Path, name: object = None) -> Backup:
     """Check the whole file. Raises BadInput, or its subclass Corrupt; they call the file `name`."""
     name = name or path
-    try:
-        with path.open("rb") as file:
-            return _verify(file, path, name)
-    except OSError as error:
-        raise BadInput(f"{name}: {error.strerror}, expected a backup file") from None
+    with expecting(name, "a backup file"), path.open("rb") as file:
+        return _verify(file, path, name)
 
 
 def _verify(file: BinaryIO, path: Path, name: object) -> Backup:

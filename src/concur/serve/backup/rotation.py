@@ -10,7 +10,7 @@ import fcntl
 import os
 import re
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from concur.errors import BadInput
@@ -25,20 +25,17 @@ NAME = re.compile(r"[\w.-]+-(\d{6,})-\d{8}T\d{6}Z-[0-9a-f]{8}\.backup", re.ASCII
 @contextmanager
 def locked(directory: Path) -> Iterator[None]:
     """Exclude other writers from `directory`. Raises BadInput, also in place of an OSError."""
-    descriptor = None
     try:
-        descriptor = os.open(directory, os.O_RDONLY)
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        for left in directory.glob(f".{INCOMING}.*.part"):  # by a run that was killed
-            left.unlink()
-        yield
+        with ExitStack() as opened:
+            opened.callback(os.close, descriptor := os.open(directory, os.O_RDONLY))
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            for left in directory.glob(f".{INCOMING}.*.part"):  # by a run that was killed
+                left.unlink()
+            yield
     except BlockingIOError:
         raise BadInput(f"{directory}: another backup is being written there") from None
     except OSError as error:
         raise BadInput(f"{error.filename or directory}: {error.strerror}") from None
-    finally:
-        if descriptor is not None:
-            os.close(descriptor)
 
 
 def add(pieces: Iterable[bytes], directory: Path) -> Backup:

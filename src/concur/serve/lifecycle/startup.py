@@ -224,7 +224,7 @@ def _peers_can_repair(server: "Server") -> bool:
     return False
 
 
-def open_store(server: "Server", arrival: Arrival | None) -> Store:
+def open_store(server: "Server", arrival: Arrival | None = None) -> Store:
     """Open the storage of one group, as wiped if the table says so. Raises BadInput or Damaged."""
     config, storage = server.config, server._storage
     if arrival:

@@ -13,6 +13,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from concur._internal.event_loop import cancel_all, poll_until
 from concur.errors import ConcurError
 from concur.serve.load.resp import ENDS_CONNECTION
 from concur.serve.load.wire import MORE, Answer, ErrorReply, Garbled, Wire
@@ -223,8 +224,7 @@ class _Connection(asyncio.Protocol):
     def leave(self) -> None:
         """Send the protocol's closing message, if it has one, and close the connection."""
         if self.transport is not None:
-            farewell = self.wire.farewell()
-            if farewell:
+            if farewell := self.wire.farewell():
                 self.transport.write(farewell)
             self.transport.close()
 
@@ -325,18 +325,14 @@ class Load:
             self._over.exception()  # mark it as retrieved, so that asyncio does not log it
         if self._timer is not None:
             self._timer.cancel()
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_all(self._tasks)
         for connection in self._connections:
             connection.leave()
-        deadline = self.loop.time() + FAREWELL_S_MAX
-        while any(c.transport is not None for c in self._connections):
-            await asyncio.sleep(0.001)
-            if self.loop.time() > deadline:
-                for connection in self._connections:
-                    connection.abort()
-                break  # the loop may never report a connection whose set-up was cancelled
+        # The loop may never report the end of a connection whose set-up was cancelled.
+        connections = self._connections
+        await poll_until(lambda: not any(c.transport for c in connections), FAREWELL_S_MAX, 0.001)
+        for connection in connections:
+            connection.abort()
 
     # --- called by connections --------------------------------------------------------------------
 

@@ -20,7 +20,7 @@ from typing import Annotated, Any
 
 import msgspec
 
-from concur._internal.inputs import read_toml
+from concur._internal.inputs import expecting, read_toml
 from concur._internal.text import shell_command, toml_text
 from concur.base import Protocol, import_name
 from concur.errors import BadInput
@@ -32,11 +32,7 @@ from concur.serve.config import NODES_MAX, NodeConfig, read
 from concur.serve.lifecycle.agreement import how_to_change
 from concur.serve.lifecycle.preflight import check_etcd
 from concur.serve.lifecycle.settings import Settings
-from concur.serve.local.parameters import (
-    THRIFTY_S,
-    explicit_parameters,
-    with_local_defaults,
-)
+from concur.serve.local.parameters import THRIFTY_S, explicit_parameters, with_local_defaults
 from concur.serve.local.ports import free_ports
 from concur.serve.members import book
 from concur.serve.members.topology import is_numbered, universe
@@ -161,7 +157,7 @@ def _check_unused(folder: Path) -> None:
     if not folder.exists():
         return
     storage, config = folder / "storage", folder / "node.toml"
-    try:
+    with expecting(folder, "a new or empty --dir"):
         names = {path.name for path in folder.iterdir()} - {"node.toml.part"}
         if config.is_file() and str(read_toml(config, str(config)).get("cluster")).startswith(
             "local-"
@@ -170,8 +166,6 @@ def _check_unused(folder: Path) -> None:
             has_run = any((storage / name).exists() for name in WRITTEN_AT_START)
             if storage.is_dir() and not (has_run or layout.foreign_file(storage)):
                 names.discard(storage.name)
-    except OSError as error:
-        raise BadInput(f"{folder}: {error.strerror}, expected a new or empty --dir") from None
     if names:
         raise BadInput(
             f"--dir {folder.parent}: holds {folder.name}/{min(names)} and no {PLAN}, expected a "
@@ -214,11 +208,9 @@ def check_directory(directory: Path, names: Collection[str] = ()) -> None:
 def locked(directory: Path, names: Collection[str] = ()) -> Iterator[None]:
     """Lock `directory` for this process. Raises BadInput if another process holds the lock."""
     check_directory(directory, names)
-    try:
+    with expecting(f"--dir {directory}", "a writable folder"):
         make_directories(directory)
         file = (directory / LOCK).open("a")
-    except OSError as error:
-        raise BadInput(f"--dir {directory}: {error.strerror}, expected a writable folder") from None
     with file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
+from concur._internal.event_loop import cancel_all
 from concur.errors import BadInput
 from concur.serve.net.addresses import cannot_listen, split_address
 
@@ -106,9 +107,7 @@ class Relay:
         """Close all listeners and connections."""
         for server in self._servers:
             server.close()
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_all(self._tasks)
 
     async def _receive(
         self, reader: asyncio.StreamReader, queue: _Queue, route: Route, from_caller: bool

@@ -17,6 +17,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
+from concur._internal.event_loop import cancel_all, poll_until
 from concur.errors import BadInput
 from concur.serve.config import NodeConfig
 from concur.serve.local.delays import Delays
@@ -70,10 +71,8 @@ class Cluster:
     async def _spawn(self, config: NodeConfig) -> None:
         folder = Path(config.base)
         if not (folder / "node.toml").exists():
-            listen = config.listen
-            restore_config(
-                folder, {"redis": listen.redis, "admin": listen.admin, "etcd": listen.etcd}
-            )
+            listen = {name: getattr(config.listen, name) for name in ("redis", "admin", "etcd")}
+            restore_config(folder, listen)
         behind = ("--listen-peers", self.delays.behind[config.node]) if self.delays else ()
         with (folder / "log").open("ab") as output:
             self.processes[config.node] = await asyncio.create_subprocess_exec(
@@ -157,8 +156,7 @@ class Cluster:
             all_ready.result()
             self._started = True
         finally:
-            all_ready.cancel()
-            await asyncio.gather(all_ready, return_exceptions=True)
+            await cancel_all([all_ready])
 
     async def _wait_for_all(self) -> None:
         async with asyncio.TaskGroup() as group:
@@ -178,21 +176,14 @@ class Cluster:
 
     async def stop(self) -> None:
         """Send SIGTERM to all nodes, and SIGKILL to those still running after `STOP_S_MAX`."""
-        self._stopping = True
-        for process in self.processes.values():
-            if process.returncode is None:
+        self._stopping, processes = True, self.processes.values()
+        for process in processes:
+            with suppress(ProcessLookupError):
                 process.terminate()
-        waiting = [process.wait() for process in self.processes.values()]
-        try:
-            await asyncio.wait_for(asyncio.gather(*waiting), STOP_S_MAX)
-        except TimeoutError:
-            for process in self.processes.values():
-                if process.returncode is None:
-                    process.kill()
-                    await process.wait()
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await poll_until(lambda: None not in [p.returncode for p in processes], STOP_S_MAX, 0.01)
+        self.kill(self.processes)
+        await asyncio.gather(*(process.wait() for process in processes))
+        await cancel_all(self._tasks)
         if self.delays:
             await self.delays.stop()
 

@@ -11,10 +11,10 @@ import asyncio
 import errno
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from concur._internal.event_loop import poll_until
 from concur._internal.loggers import get_logger
 from concur.effects import Ok
 from concur.errors import BadInput, DefiniteError, IndefiniteError
@@ -29,9 +29,6 @@ from concur.serve.members.description import Question, ask
 from concur.serve.members.topology import in_order
 from concur.serve.net.addresses import split_address
 from concur.serve.net.query import NoAnswer
-
-if TYPE_CHECKING:
-    from concur.serve.members.gossip import Directory
 
 log = get_logger("concur.serve")
 
@@ -60,12 +57,8 @@ class Changes:
     """
 
     def __init__(self, server: Member) -> None:
-        self.server = server
+        self.server, self.directory = server, server.directory
         self._unlocated: set[str] = set()
-
-    @property
-    def directory(self) -> "Directory":
-        return self.server.directory
 
     @property
     def _is_ring(self) -> bool:
@@ -220,10 +213,8 @@ class Changes:
 
     async def _await_connections(self, names: list[str], until_s: float) -> None:
         """Wait briefly for links to `names`. A node is ready before it has reached every peer."""
-        loop = self.server.host.loop
-        until_s = min(until_s, loop.time() + CONNECT_S)
-        while not all(map(self._is_up, names)) and loop.time() < until_s:
-            await asyncio.sleep(POLL_S)
+        within_s = min(until_s - self.server.host.loop.time(), CONNECT_S)
+        await poll_until(lambda: all(map(self._is_up, names)), within_s, POLL_S)
 
     async def _await_majority(self, name: str, until_s: float) -> None:
         """Wait until most voters have stored the current entry of `name`, or a later one."""

@@ -129,10 +129,8 @@ class Directory:
         self.server.peers.consult(other_founders=self._foreign.values())
 
     def _update_ignored(self) -> None:
-        names, roles = (
-            (*self.book.named(State.REMOVED), *self._foreign),
-            self.server.protocol.roles(),
-        )
+        names = *self.book.named(State.REMOVED), *self._foreign
+        roles = self.server.protocol.roles()
         self.ignored = frozenset(companion(name, role) or name for name in names for role in roles)
 
     def _adopt(self, book: Book) -> None:

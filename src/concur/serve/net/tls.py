@@ -16,6 +16,7 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, TypeVar
 
+from concur._internal.inputs import expecting
 from concur._internal.paths import FilePath, path_text
 from concur.errors import BadInput
 from concur.serve.net.addresses import is_loopback, split_address
@@ -219,12 +220,8 @@ def _new_context(kind: type[C], protocol: int) -> C:
 
 def _readable(path: str | Path, what: str) -> Path:
     expanded = expand(path)
-    try:
+    with expecting(f"{what} {path}: cannot be read", "a PEM file"):
         expanded.open("rb").close()
-    except OSError as error:
-        raise BadInput(
-            f"{what} {path}: cannot be read: {error.strerror}, expected a PEM file"
-        ) from None
     return expanded
 
 

@@ -28,12 +28,14 @@ import asyncio
 import hmac
 import secrets
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
+from concur._internal.inputs import expecting
 from concur._internal.loggers import get_logger
 from concur._internal.output import AtomicFile
 from concur.errors import BadInput, DefiniteError, IndefiniteError
@@ -74,7 +76,7 @@ class Admin:
     def __init__(self, server: "Server", *, limits: Limits = Limits()) -> None:  # noqa: B008
         """Configure the endpoint, with TLS if the node has a certificate. Raises BadInput."""
         self.server = server
-        config = server.config
+        config, changes = server.config, server.changes
         address, security, tls = config.listen.admin, config.security, None
         if security.certificate:
             tls = listener_context(config.path(security.certificate), config.path(security.key))
@@ -95,9 +97,9 @@ class Admin:
             "/leader": ("POST", True, self.leader),
             "/members": ("POST", True, self.members),
             "/switch": ("POST", True, self.switch),
-            "/add": ("POST", True, self.add),
-            "/move": ("POST", True, self.move),
-            "/remove": ("POST", True, self.remove),
+            "/add": ("POST", True, partial(self._change, changes.add, ["node", "address"])),
+            "/move": ("POST", True, partial(self._change, changes.move, ["node", "address"])),
+            "/remove": ("POST", True, partial(self._change, changes.remove, ["node"])),
             "/limits": ("POST", True, self.limits),
         }
 
@@ -313,15 +315,6 @@ class Admin:
         order = checked_order(self.server, protocol, filter(None, members.split(",")), leader)
         return await self._order(order, {"protocol": protocol})
 
-    async def add(self, request: Request) -> Response:
-        return await self._change(request, self.server.changes.add, "node", "address")
-
-    async def move(self, request: Request) -> Response:
-        return await self._change(request, self.server.changes.move, "node", "address")
-
-    async def remove(self, request: Request) -> Response:
-        return await self._change(request, self.server.changes.remove, "node")
-
     async def limits(self, request: Request) -> Response:
         from concur.serve.ops import store_limits  # other nodes need not load that machine
 
@@ -329,7 +322,7 @@ class Admin:
         return Response.json(200, {"outcome": "ok", **limits})
 
     async def _change(
-        self, request: Request, change: Callable[..., Awaitable[str | None]], *arguments: str
+        self, change: Callable[..., Awaitable[str | None]], arguments: list[str], request: Request
     ) -> Response:
         """Call `change` with the named query arguments, and respond with the resulting nodes."""
         server = self.server
@@ -359,9 +352,6 @@ async def _command(handler: Handler, request: Request) -> Response:
 def make_token(path: Path) -> str:
     """Generate a token and write it to a file that only its owner can read. Raises BadInput."""
     token = secrets.token_urlsafe(32)
-    try:
-        with AtomicFile(path, mode=0o600) as out:
-            out.file.write(f"{token}\n".encode())
-    except OSError as error:
-        raise BadInput(f"{path}: {error.strerror}, expected a writable directory") from None
+    with expecting(path, "a writable directory"), AtomicFile(path, mode=0o600) as out:
+        out.file.write(f"{token}\n".encode())
     return token

@@ -22,6 +22,7 @@ value.
 import asyncio
 from functools import partial
 
+from concur._internal.event_loop import poll_until
 from concur.effects import Ok, Outcome
 from concur.serve.interfaces import Monitored
 from concur.serve.lifecycle.remedies import Remedy
@@ -73,7 +74,8 @@ class Readiness:
             # This comes first, since a node that has just started is still connecting.
             if why := await self._catch_up():
                 return str(self._no_quorum() or why)
-            await self._await_cluster_id()
+            # Give a new cluster a moment to store its ID. A node is ready without one, too.
+            await poll_until(lambda: not server.peers.expects_id(), PROBE_S_MAX, POLL_S)
         return why_unready(server.health.current())
 
     def obstacle(self) -> Finding | None:
@@ -178,13 +180,6 @@ class Readiness:
         if server.peers.announced or not any(map(server.transport.reaches, server.nodes)):
             return ""
         return f"no peer has connected; if its address is new, {Remedy.MOVE} {name} {address}"
-
-    async def _await_cluster_id(self) -> None:
-        """Give a new cluster a moment to store its ID. A node is ready without one, too."""
-        peers = self.server.peers
-        until_s = env.monotonic() + PROBE_S_MAX
-        while peers.expects_id() and env.monotonic() < until_s:
-            await asyncio.sleep(POLL_S)
 
     async def _catch_up(self) -> str:
         """Probe the log. Return why the replica has not caught up, or "" if it has."""

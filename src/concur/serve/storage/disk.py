@@ -24,6 +24,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+from concur._internal.inputs import expecting
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput, ConcurError
 from concur.serve.storage import layout
@@ -130,7 +131,7 @@ class Disk:
         BadInput for any other problem.
         """
         folder = self.directory
-        try:
+        with expecting(folder, "a writable directory"):
             if create:
                 make_directories(folder)
             if not folder.exists():
@@ -141,8 +142,6 @@ class Disk:
                 raise BadInput(f"{folder}: not writable; check its owner and permissions")
             layout.check_directory(folder)
             lock = os.open(folder / LOCK, os.O_RDWR | os.O_CREAT, 0o600)
-        except OSError as error:
-            raise BadInput(f"{folder}: {error.strerror}, expected a writable directory") from None
         holder = _lock(lock)
         if holder:
             os.close(lock)
