@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from concur import histories
+from concur._internal.graphs import reachable
 from concur.blackbox.options import Options
 from concur.blackbox.processes import Processes
 from concur.blackbox.result import Message
@@ -68,15 +69,10 @@ class Links:
     def unblock(self, pairs: Iterable[tuple[str, str]]) -> None:
         self.cut.difference_update(pairs)
 
-    def reachable(self, source: str) -> set[str]:
+    def reachable(self, source: str) -> list[str]:
         """Return the nodes that data from `source` can reach, also through other nodes."""
-        reached, pending = {source}, [source]
-        while pending:
-            sender = pending.pop()
-            new = {node for node in self.replica_hosts if (sender, node) not in self.cut} - reached
-            reached |= new
-            pending += new
-        return reached
+        nodes = self.replica_hosts
+        return reachable([source], lambda sender: (n for n in nodes if (sender, n) not in self.cut))
 
     def add_rates(self, loss: float, duplicate: float, reorder: float, late_ns: int = 0) -> None:
         self.loss += loss
