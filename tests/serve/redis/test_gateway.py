@@ -353,9 +353,7 @@ def test_histories_are_linearizable_despite_reordered_and_lost_replies(data: st.
                 received = rest
                 continue
             elif kind[:1] == b"-":
-                value = machine.decode_result(
-                    machine.encode_error(Refused(kind[5:].decode()))
-                )
+                value = machine.decode_result(machine.encode_error(Refused(kind[5:].decode())))
             else:
                 value = {b"$-1": None, b"+OK": None}.get(kind)
                 if kind[:1] == b":":

@@ -15,6 +15,7 @@ history of those operations can be checked against either machine.
 
 from typing import TYPE_CHECKING  # noqa: I001 - it would give each name a statement of its own
 
+from concur.machines.base import Refused  # noqa: F401 - not public here, but releases had it
 from concur.machines.redis.commands import (
     COUNT_MAX as COUNT_MAX,
     DATABASES as DATABASES,
@@ -120,4 +121,4 @@ from concur.machines.redis.machine import Redis as Redis
 from concur.machines.redis.values import NOT_AN_INTEGER as NOT_AN_INTEGER
 
 if not TYPE_CHECKING:  # type checkers take `name as name` for an export
-    __all__ = [name for name in dir() if name[0].isupper() and name != "TYPE_CHECKING"]
+    __all__ = sorted({name for name in dir() if name[0].isupper()} - {"Refused", "TYPE_CHECKING"})
