@@ -13,7 +13,7 @@ from concur.errors import BadInput
 from concur.machines import base
 from concur.machines.base import Machine, MachineCommand, MachineError, Refused, Scalar, same
 from concur.machines.digest import entries
-from concur.machines.fields import check_scalar, from_event
+from concur.machines.fields import check_scalar
 from concur.values import Map
 
 __all__ = ["Append", "Cas", "Delete", "Get", "KeyValue", "Put", "Scan"]
@@ -82,7 +82,6 @@ class Scan(MachineCommand, frozen=True):
 
 
 KvCommand = Get | Put | Append | Cas | Delete | Scan
-_OPERATIONS = {"get": Get, "put": Put, "append": Append, "cas": Cas, "delete": Delete}
 KvState = Map[str, Scalar]
 
 
@@ -179,10 +178,26 @@ class KeyValue(Machine[KvState, KvCommand]):
         return "delete", command.key, None
 
     def command(self, f: str, key: Any, value: Any) -> KvCommand:
-        if f == "scan" and isinstance(value, tuple | list) and [*map(type, value)] == [str, int]:
-            return from_event(self, Scan, (f, key, value))
-        kind = _OPERATIONS.get(f) if type(key) is str else None
-        return from_event(self, kind, (f, key, value), key)
+        command: KvCommand  # `fields.from_event` would slow the checkers down
+        pair = tuple(value) if isinstance(value, tuple | list) and len(value) == 2 else None
+        if f == "scan" and pair and type(pair[0]) is str and type(pair[1]) is int:
+            command = Scan(*pair)
+        elif type(key) is not str:
+            raise self.unknown_event(f, key, value)
+        elif f == "get":
+            command = Get(key)
+        elif f == "put":
+            command = Put(key, value)
+        elif f == "append":
+            command = Append(key, value)
+        elif f == "delete":
+            command = Delete(key)
+        elif f == "cas" and pair:
+            command = Cas(key, *pair)
+        else:
+            raise self.unknown_event(f, key, value)
+        self.validate(command)
+        return command
 
     def completion(self, command: KvCommand, result: Any) -> tuple[str, Any, str | None]:
         """Record the written value for a put or append, and the result for a get or scan."""

@@ -8,14 +8,14 @@ enumeration and invalid characters of base64, and so execute another request tha
 import binascii
 import json
 import re
-from base64 import b64decode
+from base64 import b64decode, b64encode
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cache
 from typing import Any
 
 import msgspec
-from google.protobuf.json_format import MessageToDict
+from google.protobuf.descriptor import FieldDescriptor
 
 from concur.serve.etcd.errors import invalid
 
@@ -46,9 +46,27 @@ class JsonCodec:
         return (b'%b,"%b":[' % (head[:-1], field.encode()), *separated[1:], b"]}")
 
 
-def to_plain(message: Any) -> Any:
-    """Return `message` as a value for a JSON encoder."""
-    return MessageToDict(message, preserving_proto_field_name=True)
+def to_plain(message: Any) -> dict[str, Any]:
+    """Return `message` as a value for a JSON encoder, as the slower `MessageToDict` would."""
+    return {
+        field.name: [_plain(field, each) for each in value]
+        if field.is_repeated
+        else _plain(field, value)
+        for field, value in message.ListFields()
+    }
+
+
+def _plain(field: Any, value: Any) -> Any:
+    match field.type:
+        case FieldDescriptor.TYPE_BYTES:
+            return b64encode(value).decode()
+        case FieldDescriptor.TYPE_INT64 | FieldDescriptor.TYPE_UINT64:
+            return str(value)
+        case FieldDescriptor.TYPE_MESSAGE:
+            return to_plain(value)
+        case FieldDescriptor.TYPE_ENUM:
+            return field.enum_type.values_by_number[value].name
+    return value
 
 
 def parse(body: bytes, kind: Any) -> Iterator[Any]:
