@@ -24,7 +24,24 @@ class Docstrings(griffe.Extension):
     def on_package(self, *, pkg: griffe.Module, **_: Any) -> None:
         """Complete the whole package. Griffe calls this after it has merged the stubs."""
         _describe_blocking(pkg["embedded.blocking"])
+        _describe_threaded(pkg["honu.aio.AsyncNamespace"], pkg["honu.namespace.Namespace"])
+        _describe_threaded(pkg["honu.aio.AsyncDatabase"], pkg["honu.database.Database"])
         complete(pkg)
+
+
+def _describe_threaded(derived: Any, original: Any) -> None:
+    """Show the coroutines that Honu derives from blocking methods, with their signatures."""
+    for name, member in list(derived.members.items()):
+        if member.is_attribute and str(member.value).startswith("_threaded("):
+            method = griffe.Function(
+                name,
+                lineno=member.lineno,
+                parameters=original[name].parameters,
+                returns=original[name].returns,
+                docstring=griffe.Docstring(f"See `{original.name}.{name}`."),
+            )
+            method.labels.add("async")
+            derived.set_member(name, method)
 
 
 def complete(obj: Any) -> None:

@@ -6,18 +6,46 @@ loop, so it takes no thread and can be cancelled. A cancelled write may still be
 
 import asyncio
 import contextlib
+import inspect
 import os
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from typing import Any, Self
+from collections.abc import AsyncIterator, Callable, Coroutine
+from functools import wraps
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from concur.errors import between
 from concur.honu.access import Access
-from concur.honu.database import PEER_TIMEOUT_S, Database, Status, _PeerWait, open
+from concur.honu.database import PEER_TIMEOUT_S, Database, _PeerWait, open
 from concur.honu.errors import Closed
-from concur.honu.namespace import TICKET_TIMEOUT_S, C, Namespace, VersionId, ticket_timeout
+from concur.honu.namespace import TICKET_TIMEOUT_S, Namespace, ticket_timeout
 from concur.honu.watch import TIMEOUT_S_MAX, Change, Watch
-from concur.protocols.honu.losses import LostWrite
-from concur.protocols.honu.records import Revision, Ticket, Version, qualify
+from concur.protocols.honu.records import Ticket, qualify
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+def _threaded(
+    method: Callable[Concatenate[Any, P], R],
+) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]:
+    """Return the coroutine for a blocking `method`. It awaits a ticket before it takes a thread."""
+    signature = inspect.signature(method)
+
+    @wraps(method)
+    async def call(self: "AsyncNamespace", /, *args: Any, **kwargs: Any) -> Any:
+        keys = self._keys
+        if kwargs.get("ticket") is not None:
+            given = signature.bind(keys, *args, **kwargs).arguments
+            if method is Namespace.batch:
+                needed: bytes | list[bytes] = keys._names(given["writes"])
+            else:
+                name = qualify(given["key"], keys._name)
+                needed = name if method in (Namespace.get, Namespace.get_crdt) else [name]
+            timeout_s = given.get("timeout_s", TICKET_TIMEOUT_S)
+            await self._await(kwargs.pop("ticket"), needed, timeout_s)
+        return await asyncio.to_thread(getattr(keys, method.__name__), *args, **kwargs)
+
+    call.__doc__ = f"See `{method.__qualname__}`."
+    return call
 
 
 async def _wait(store: Access, attempt: Callable[[], bool], timeout_s: float | None) -> bool:
@@ -82,12 +110,18 @@ class AsyncNamespace:
     def __init__(self, namespace: Namespace) -> None:
         self._keys = namespace
 
-    async def get(
-        self, key: str, *, ticket: Ticket | None = None, timeout_s: float = TICKET_TIMEOUT_S
-    ) -> bytes | None:
-        """See `Namespace.get`."""
-        await self._await(ticket, qualify(key, self._keys._name), timeout_s)
-        return await asyncio.to_thread(self._keys.get, key)
+    get = _threaded(Namespace.get)
+    put = _threaded(Namespace.put)
+    delete = _threaded(Namespace.delete)
+    batch = _threaded(Namespace.batch)
+    update = _threaded(Namespace.update)
+    get_crdt = _threaded(Namespace.get_crdt)
+    update_crdt = _threaded(Namespace.update_crdt)
+    history = _threaded(Namespace.history)
+    siblings = _threaded(Namespace.siblings)
+    lost_writes = _threaded(Namespace.lost_writes)
+    get_at = _threaded(Namespace.get_at)
+    mark = _threaded(Namespace.mark)
 
     async def iter(
         self, prefix: str = "", *, ticket: Ticket | None = None, timeout_s: float = TICKET_TIMEOUT_S
@@ -95,121 +129,22 @@ class AsyncNamespace:
         """See `Namespace.iter`. Use it with `async for`."""
         name = qualify(prefix, self._keys._name)
         pages = self._keys._pages(name)
-        await self._await(ticket, name, timeout_s, is_prefix=True)
+        if ticket is not None:
+            await self._await(ticket, name, timeout_s, is_prefix=True)
         while (page := await asyncio.to_thread(lambda: next(pages, None))) is not None:
             for pair in page:
                 yield pair
-
-    async def put(
-        self,
-        key: str,
-        value: bytes,
-        *,
-        seen: Sequence[Version] | None = None,
-        ticket: Ticket | None = None,
-        timeout_s: float = TICKET_TIMEOUT_S,
-    ) -> Ticket:
-        """See `Namespace.put`."""
-        await self._await(ticket, [qualify(key, self._keys._name)], timeout_s)
-        return await asyncio.to_thread(self._keys.put, key, value, seen=seen)
-
-    async def delete(
-        self,
-        key: str,
-        *,
-        seen: Sequence[Version] | None = None,
-        ticket: Ticket | None = None,
-        timeout_s: float = TICKET_TIMEOUT_S,
-    ) -> Ticket:
-        """See `Namespace.delete`."""
-        await self._await(ticket, [qualify(key, self._keys._name)], timeout_s)
-        return await asyncio.to_thread(self._keys.delete, key, seen=seen)
-
-    async def batch(
-        self,
-        writes: Mapping[Any, bytes | None],
-        *,
-        atomic: bool = False,
-        ticket: Ticket | None = None,
-        timeout_s: float = TICKET_TIMEOUT_S,
-    ) -> Ticket:
-        """See `Namespace.batch`."""
-        if ticket is not None:
-            await self._await(ticket, self._keys._names(writes), timeout_s)
-        return await asyncio.to_thread(self._keys.batch, writes, atomic=atomic)
-
-    async def update(
-        self,
-        key: str,
-        function: Callable[[bytes | None], bytes | None],
-        *,
-        ticket: Ticket | None = None,
-        timeout_s: float = TICKET_TIMEOUT_S,
-    ) -> Ticket:
-        """See `Namespace.update`."""
-        await self._await(ticket, [qualify(key, self._keys._name)], timeout_s)
-        return await asyncio.to_thread(self._keys.update, key, function)
-
-    async def get_crdt(
-        self,
-        key: str,
-        empty: C,
-        *,
-        ticket: Ticket | None = None,
-        timeout_s: float = TICKET_TIMEOUT_S,
-    ) -> C:
-        """See `Namespace.get_crdt`."""
-        await self._await(ticket, qualify(key, self._keys._name), timeout_s)
-        return await asyncio.to_thread(self._keys.get_crdt, key, empty)
-
-    async def update_crdt(
-        self,
-        key: str,
-        empty: C,
-        function: Callable[[C, str], C],
-        *,
-        ticket: Ticket | None = None,
-        timeout_s: float = TICKET_TIMEOUT_S,
-    ) -> Ticket:
-        """See `Namespace.update_crdt`."""
-        await self._await(ticket, [qualify(key, self._keys._name)], timeout_s)
-        return await asyncio.to_thread(self._keys.update_crdt, key, empty, function)
-
-    async def history(self, key: str, limit: int | None = None) -> list[Revision]:
-        """See `Namespace.history`."""
-        return await asyncio.to_thread(self._keys.history, key, limit)
-
-    async def siblings(self, key: str) -> list[Revision]:
-        """See `Namespace.siblings`."""
-        return await asyncio.to_thread(self._keys.siblings, key)
-
-    async def lost_writes(self, prefix: str = "") -> list[LostWrite]:
-        """See `Namespace.lost_writes`."""
-        return await asyncio.to_thread(self._keys.lost_writes, prefix)
-
-    async def get_at(self, key: str, version: VersionId) -> bytes | None:
-        """See `Namespace.get_at`."""
-        return await asyncio.to_thread(self._keys.get_at, key, version)
-
-    async def mark(self, key: str, version: VersionId) -> None:
-        """See `Namespace.mark`."""
-        await asyncio.to_thread(self._keys.mark, key, version)
 
     async def watch(self, prefix: str = "", *, after: int | None = None) -> AsyncWatch:
         """See `Namespace.watch`."""
         return AsyncWatch(await asyncio.to_thread(self._keys.watch, prefix, after=after))
 
     async def _await(
-        self,
-        ticket: Ticket | None,
-        name: bytes | list[bytes],
-        timeout_s: float,
-        is_prefix: bool = False,
+        self, ticket: Ticket, name: bytes | list[bytes], timeout_s: float, is_prefix: bool = False
     ) -> None:
-        if ticket is not None:
-            satisfied = self._keys._ticket_test(ticket, name, timeout_s, is_prefix)
-            if not await _wait(self._keys._store, satisfied, timeout_s):
-                raise ticket_timeout(timeout_s)
+        satisfied = self._keys._ticket_test(ticket, name, timeout_s, is_prefix)
+        if not await _wait(self._keys._store, satisfied, timeout_s):
+            raise ticket_timeout(timeout_s)
 
 
 class AsyncDatabase(AsyncNamespace):
@@ -239,31 +174,17 @@ class AsyncDatabase(AsyncNamespace):
         """See `Database.namespace`."""
         return AsyncNamespace(self.sync.namespace(name))
 
-    async def status(self) -> Status:
-        """See `Database.status`."""
-        return await asyncio.to_thread(self.sync.status)
-
     async def wait_for_peers(self, *addresses: str, timeout_s: float = PEER_TIMEOUT_S) -> None:
         """See `Database.wait_for_peers`."""
         waiting = _PeerWait(self.sync._site, addresses, timeout_s)
         if not await _wait(self.sync._store, waiting.done, timeout_s):
             raise waiting.timeout()
 
-    async def remove_member(self, replica: str) -> None:
-        """See `Database.remove_member`."""
-        await asyncio.to_thread(self.sync.remove_member, replica)
-
-    async def accept_peer(self, address: str) -> None:
-        """See `Database.accept_peer`."""
-        await asyncio.to_thread(self.sync.accept_peer, address)
-
-    async def rejoin(self) -> None:
-        """See `Database.rejoin`."""
-        await asyncio.to_thread(self.sync.rejoin)
-
-    async def maintain(self) -> None:
-        """See `Database.maintain`."""
-        await asyncio.to_thread(self.sync.maintain)
+    status = _threaded(Database.status)
+    remove_member = _threaded(Database.remove_member)
+    accept_peer = _threaded(Database.accept_peer)
+    rejoin = _threaded(Database.rejoin)
+    maintain = _threaded(Database.maintain)
 
     async def backup(self, path: str | os.PathLike[str]) -> None:
         """See `Database.backup`. The backup goes on even if this call is cancelled."""
