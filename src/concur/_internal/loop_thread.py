@@ -60,20 +60,25 @@ class Call:
 class LoopThread:
     """An event loop on a daemon thread, on which other threads run calls and wait for them.
 
-    `close` is awaited on the loop before it stops. Errors name the `owner`.
+    `close` is awaited on the loop before it stops. Errors name the `owner`. `name` is the thread's.
     """
 
-    def __init__(self, close: Callable[[], Coroutine[Any, Any, None]], owner: str = "node") -> None:
+    def __init__(
+        self,
+        close: Callable[[], Coroutine[Any, Any, None]],
+        owner: str = "node",
+        name: str = "concur",
+    ) -> None:
         self._close, self._owner, self._pid = close, owner, os.getpid()
         # A fork shares an epoll object with its parent, and would empty it when it exits.
-        selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
-        self._loop = asyncio.SelectorEventLoop(selector())
+        self.selector = getattr(selectors, "PollSelector", selectors.SelectSelector)()
+        self._loop = asyncio.SelectorEventLoop(self.selector)
         self._calls: set[Call] = set()
         self._tasks: set[asyncio.Task[Any]] = set()
         self._stop, self._hurry = asyncio.Event(), asyncio.Event()
         self._stopped = False
         self._running = threading.Lock()
-        self._thread = threading.Thread(target=self._main, name="concur", daemon=True)
+        self._thread = threading.Thread(target=self._main, name=name, daemon=True)
 
     @property
     def forked(self) -> bool:

@@ -17,10 +17,11 @@ from concur.honu.store import Store
 from concur.messages import decode, encode
 from concur.parts.engine import Table
 from concur.parts.swim import MEMBERS_MAX, Member
+from concur.protocols.honu.messages import Summary
 from concur.protocols.honu.plans import ready_audits
 from concur.protocols.honu.records import Records
 from concur.protocols.honu.stability import Audits
-from concur.protocols.honu.versions import Vector, covers, meet
+from concur.protocols.honu.versions import covers, meet
 
 if TYPE_CHECKING:
     from concur.honu.replication.driver import Core
@@ -32,26 +33,21 @@ Roster = tuple[Member | None, tuple[Member, ...]]
 
 
 class Contact(NamedTuple):
-    """A member's last summary, which came from `address` at monotonic `at_s`.
+    """A member's last `summary`, which came from `address` at monotonic `at_s`.
 
-    Its `writer` had seen `known`, and its feed ended at `head`. `answered` is the number of this
-    site's latest greeting that the writer has answered. If it `is_skipping` the writes of lost
-    keys, `known` may cover writes that it does not hold. It has heard of `audits`, and has
-    compared its keys with this site's for those in `audited`. Until the audits in `unproven` are
-    done, either site's vector may stem from another history of the other's writers.
+    Its writer's feed has reached `head`. `answered` is the number of this site's latest greeting
+    that the writer has answered. It has compared its keys with this site's for the audits in
+    `audited`. Until those in `unproven` are done, either site's vector may stem from another
+    history of the other's writers.
     """
 
     address: str
-    writer: str
-    name: str
-    known: Vector
+    summary: Summary
     head: int
     answered: int
     at_s: float
-    is_skipping: bool = False
-    audits: Audits = ()
-    audited: Audits = ()
-    unproven: Audits = ()
+    audited: Audits
+    unproven: Audits
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
@@ -213,15 +209,14 @@ def _with_activity(peer: Peer, records: Records, driver: "Core") -> Peer:
         return peer
     replace, node = msgspec.structs.replace, driver.node
     if (contact := driver.contacts.get(peer.replica or "")) is not None:
-        lag = records.head - dict(contact.known).get(records.settings.writer, 0)
-        peer = replace(peer, name=contact.name, lag=lag, silent_s=driver.silent_s(contact))
-    if peer.replica and (other := _occupant(records, driver, peer.address)) not in (
-        "",
-        peer.replica,
-    ):
-        return replace(
-            peer, problem=f"replica {other} has its address now; remove it if it is gone"
-        )
+        theirs = contact.summary
+        lag = records.head - dict(theirs.state.known).get(records.settings.writer, 0)
+        silent_s = driver.silent_s(contact)
+        peer = replace(peer, name=theirs.settings.region, lag=lag, silent_s=silent_s)
+    other = _occupant(records, driver, peer.address)
+    if peer.replica and other not in ("", peer.replica):
+        problem = f"replica {other} has its address now; remove it if it is gone"
+        return replace(peer, problem=problem)
     for arm in node.bandit.arms if node and peer.state != "dead" else ():
         if arm.peer == peer.address and arm.pulls:
             peer = replace(peer, exchanges=arm.pulls, reward=arm.mean)
@@ -272,7 +267,7 @@ def _awaits_audit(records: Records, name: str, contact: Contact, unproven: Audit
 
     Until both have, their vectors may cover writes that they lack.
     """
-    here = {*ready_audits(contact.audits, contact.known), *unproven}
+    here = {*ready_audits(contact.summary.state.audits, contact.summary.state.known), *unproven}
     there = {*ready_audits(records.state.audits, records.known()), *unproven}
     is_done = here <= set(records.cursor(name).audited) and there <= set(contact.audited)
     return not is_done and bool(records.scope_shared_with(name))
@@ -296,10 +291,9 @@ class CatchUp:
         self._own, self._known, self._greetings = store.read(
             lambda r: ((r.settings.writer, r.head), dict(r.state.known), driver.greetings)
         )
+        secured = driver.options.secured
         named = {
-            each
-            if DIAL_ONLY.fullmatch(str(each))
-            else canonical(each, "peer", driver.options.secured)
+            each if DIAL_ONLY.fullmatch(str(each)) else canonical(each, "peer", secured)
             for each in addresses
         }
         if driver.network.address in named:
@@ -320,16 +314,19 @@ class CatchUp:
         known = dict(meet(records.state.known, records.applied()))
         for name, contact in self._driver.contacts.items():
             if contact.answered > self._greetings and name not in records.state.removed:
-                wanted = contact.writer, self._wanted.setdefault(contact.writer, contact.head)
-                has_ours = covers(dict(contact.known), self._own) and not contact.is_skipping
+                writer, theirs = contact.summary.settings.writer, contact.summary.state
+                wanted = writer, self._wanted.setdefault(writer, contact.head)
+                # While it skips the writes of lost keys, its vector covers some that it lacks.
+                is_skipping = contact.summary.damaged and theirs.skipped
+                has_ours = covers(dict(theirs.known), self._own) and not is_skipping
                 if not covers(known, wanted):
                     continue
                 # The peer must have checked the tips that a third site may have relayed meanwhile.
                 is_direct = len(records.state.ids) <= 2 or covers(self._known, wanted)
-                since = self._covered.setdefault(contact.writer, self._driver.greetings)
+                since = self._covered.setdefault(writer, self._driver.greetings)
                 if not has_ours or not (is_direct or contact.answered > since):
                     continue
-                if unproven := self._unproven.setdefault(contact.writer, contact.unproven):
+                if unproven := self._unproven.setdefault(writer, contact.unproven):
                     self._driver.audit(contact.address, unproven)
                 if not _awaits_audit(records, name, contact, unproven):
                     self._confirmed |= {name, contact.address}

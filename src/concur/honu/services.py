@@ -248,7 +248,7 @@ class Services:
                 )
             records.begin_member(new_replica())
 
-        self.store.change_identity(work)
+        self.store.write(work)
         if self.driver is not None:
             self.driver.restart()
 

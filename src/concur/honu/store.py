@@ -148,10 +148,6 @@ class Store(Access):
                 self.follow()
                 self.shared = False
 
-    def change_identity(self, work: Callable[[Records], object]) -> None:
-        """Like `write`, for work that may change the store's writer or its id."""
-        self.write(work)
-
     def read(self, work: Callable[[Records], T]) -> T:
         """Return `work(records)`, which sees one consistent state and changes nothing."""
         if not self.shared:

@@ -27,14 +27,11 @@ def split(state: State) -> tuple[State, State]:
     members = dict(state.members)
     youngest = {member_of(writer): writer for writer, _ in state.known}
     active = {writer for member, writer in youngest.items() if member in members}
-    hot = {name: tuple([d for d in getattr(state, name) if d[0] in active]) for name in BY_WRITER}
-    cold = {
-        name: tuple([d for d in getattr(state, name) if d[0] not in active]) for name in BY_WRITER
-    }
-    return (
-        replace(state, **hot, **dict.fromkeys(LISTS, ())),
-        replace(State(), **cold, **{name: getattr(state, name) for name in LISTS}),
-    )
+    hot, cold = dict.fromkeys(LISTS, ()), {name: getattr(state, name) for name in LISTS}
+    for name in BY_WRITER:
+        hot[name] = tuple([each for each in getattr(state, name) if each[0] in active])
+        cold[name] = tuple([each for each in getattr(state, name) if each[0] not in active])
+    return replace(state, **hot), State(**cold)
 
 
 class Abridger:

@@ -11,12 +11,10 @@ after a pause.
 import asyncio
 import os
 import random
-import selectors
-import threading
 from collections.abc import Callable
-from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 
+from concur._internal.loop_thread import Call, LoopThread
 from concur.effects import (
     CancelTimer,
     Deliver,
@@ -35,6 +33,7 @@ from concur.honu.maintenance import FIRST_SWEEP_S, PAUSE_FACTOR
 from concur.honu.peers import Contact, load_members, prepare_to_replicate, save_members
 from concur.honu.replication.network import Network, log
 from concur.honu.replication.options import DIAL_ONLY, Options
+from concur.honu.replication.reports import ROLLBACKS, report
 from concur.honu.replication.site import Site
 from concur.honu.replication.skew import PeerClocks
 from concur.honu.store import Store
@@ -47,7 +46,7 @@ from concur.protocols.honu.messages import Hello, HelloReply, RequestId
 from concur.protocols.honu.pull_messages import Fetch, Pull, PullReply
 from concur.protocols.honu.records import Records, Ticket
 from concur.protocols.honu.stability import Audits
-from concur.protocols.honu.versions import Vector, member_of, show
+from concur.protocols.honu.versions import Vector, member_of
 from concur.serve.system.environment import env
 from concur.values import Map
 
@@ -64,7 +63,7 @@ SKIPS_MAX = 3
 GREETINGS_MAX = 4096
 """How many of its latest greetings a site can match with their replies."""
 
-_running: set["Driver"] = set()
+_running: set[LoopThread] = set()
 
 
 class Inputs:
@@ -107,12 +106,7 @@ class Core:
     _loop: asyncio.AbstractEventLoop
 
     def __init__(
-        self,
-        store: Store,
-        options: Options,
-        cluster: str,
-        sweep_s: float | None,
-        reconfigure: bool = False,
+        self, store: Store, options: Options, cluster: str, sweep_s: float | None, reconfigure: bool
     ) -> None:
         self._reconfigure = reconfigure
         self.options = options
@@ -141,21 +135,18 @@ class Core:
 
     def hurry(self, *addresses: str) -> None:
         """Exchange with `addresses` soon, without waiting for the bandit to pick them."""
-        with suppress(RuntimeError):  # the loop has closed
-            self._loop.call_soon_threadsafe(self._schedule_hurry, addresses)
+        self._post(self._schedule_hurry, addresses)
 
     def invite(self, *addresses: str) -> None:
         """Let the first site that answers at each of `addresses` join, as for those in `peers`."""
-        with suppress(RuntimeError):  # the loop has closed
-            for address in addresses:
-                self._loop.call_soon_threadsafe(self._handle, Timer(("invite", address)))
+        for address in addresses:
+            self._post(self._handle, Timer(("invite", address)))
 
     def audit(self, address: str, audits: Audits) -> None:
         """Request `audits` in the next greetings to `address`."""
-        with suppress(RuntimeError):  # the loop has closed
-            # Each step wakes the wait that calls this, so a needless one would make it spin.
-            if (node := self.node) and set(audits) - set(node.requested.get(address, ())):
-                self._loop.call_soon_threadsafe(self._handle, Timer(("audit", address, audits)))
+        # Each step wakes the wait that calls this, so a needless one would make it spin.
+        if (node := self.node) and set(audits) - set(node.requested.get(address, ())):
+            self._post(self._handle, Timer(("audit", address, audits)))
 
     def fetch(self, ticket: Ticket) -> None:
         """Exchange soon with the replicas that made the writes of `ticket`."""
@@ -185,9 +176,7 @@ class Core:
         store, self._loop = self._store, asyncio.get_running_loop()
         self.network = Network(self.options, self.cluster, self._deliver)
         await self.network.start()
-        store.change_identity(
-            lambda r: prepare_to_replicate(r, self, store.place, self._reconfigure)
-        )
+        store.write(lambda r: prepare_to_replicate(r, self, store.place, self._reconfigure))
         self._start_node()
         store.fetch = self.fetch
 
@@ -198,8 +187,11 @@ class Core:
 
     def restart(self) -> None:
         """Start a new node soon, because the store has become another member."""
+        self._post(self._restart)
+
+    def _post(self, function: Callable[..., None], *arguments: object) -> None:
         with suppress(RuntimeError):  # the loop has closed
-            self._loop.call_soon_threadsafe(self._restart)
+            self._loop.call_soon_threadsafe(function, *arguments)
 
     # --- the node's lifetime ----------------------------------------------------------------------
 
@@ -224,7 +216,7 @@ class Core:
         while self._timers:
             self._timers.popitem()[1].cancel()
 
-    def _crash(self, error: Exception) -> None:
+    def _crash(self, error: BaseException) -> None:
         expected = isinstance(error, ConcurError)
         problem = str(error) if expected else f"internal error: {error!r}"
         if problem != self.error:
@@ -266,9 +258,11 @@ class Core:
             return
         try:
             self._step(node, event)
-        except Exception as error:
+        except BaseException as error:  # the loop goes on, so no half-made step may remain
             self._crash(error)
-            return
+            if isinstance(error, Exception):
+                return
+            raise
         message = event.message if isinstance(event, Deliver) else None
         exchanged = isinstance(message, Hello | HelloReply | PullReply) and not node.transfers
         if self.error and (exchanged or not node.live_members()):
@@ -287,8 +281,8 @@ class Core:
                 elif isinstance(effect, Observe) and effect.name == "admitted":
                     assert isinstance(event, Deliver)
                     self._compare_clocks(node, Records(table), event.message)
-                elif isinstance(effect, Observe):
-                    self._report_rollback(effect)
+                elif isinstance(effect, Observe) and effect.name in ROLLBACKS:
+                    report(self._store.path, effect)
             return effects
 
         started_s = env.monotonic()
@@ -304,48 +298,14 @@ class Core:
                     self._set_timer(name, after_ns / SECOND)
                 case CancelTimer(name=name):
                     self._cancel_timer(name)
-                case Observe(name="refused", values=(address, reason)):
-                    log.warning("no replication with %s: %r", address, reason)
-                case Observe(name="clusters_merged", values=(address,)):
-                    log.warning(
-                        "%s: merging with the cluster of %s, which has data or members of its own; "
-                        "give clusters that must stay apart different `cluster` names",
-                        self._store.path,
-                        address,
-                    )
-                case Observe(name="discarded", values=(address, keys)):
-                    log.warning(
-                        "%s: dropped values that %s has seen and no longer holds. Either they were "
-                        "deleted while this site was restored or removed, or a rollback with "
-                        "memory has cost them; `history` has them, with `lost` set: %s",
-                        self._store.path,
-                        address,
-                        ", ".join(map(show, keys)),
-                    )
-                case Observe(name="unproven", values=(address,)):
-                    log.info(
-                        "%s: cannot prove that %s has the same history, so waits rely on one "
-                        "comparison of all keys. Only after a rollback with memory can that miss "
-                        "an overwritten write",
-                        self._store.path,
-                        address,
-                    )
                 case Observe(name="sent", values=(puller, sent)):
                     self._save_sent(puller, sent)
-                case Observe(name="blocked", values=(address, reason)):
-                    log.warning("incomplete replication with %s: %r", address, reason)
-                case Observe(name="repaired", values=(address, key)):
-                    path = self._store.path
-                    log.warning("%s: repaired damage at key %s from %s", path, show(key), address)
-                case Observe(name="new_member", values=(replica,)):
-                    log.warning("another site has this site's id, so it is now replica %s", replica)
-                    self._store.change_identity(lambda records: None)
                 case Observe(name="admitted", values=(address,)):
                     assert isinstance(event, Deliver)
                     assert isinstance(event.message, Hello | HelloReply)
                     self._note_contact(node, address, event.message)
-                case Observe(name="member", values=(replica, state, _)):
-                    log.info("replica %r is %s", replica, state)
+                case Observe() if effect.name not in ROLLBACKS:
+                    report(self._store.path, effect)
         self.network.flush()
 
     def _transact(
@@ -358,24 +318,6 @@ class Core:
         if isinstance(event, Deliver) and isinstance(event.message, Pull | Fetch):
             return self._store.view(work)
         return self._store.step(work)
-
-    def _report_rollback(self, observation: Observe) -> None:
-        """Warn before the step commits: after that, a crash would leave no evidence to report."""
-        match observation:
-            case Observe(name="rolled_back"):
-                log.warning(
-                    "%s: a peer has met another history of this site. Writes and CRDT updates from "
-                    "the two may have replaced each other; check them, and the other sites' logs",
-                    self._store.path,
-                )
-            case Observe(name="went_back", values=(address,)):
-                log.warning(
-                    "%s: %s has met a later state of this site. After a restore or a copy, "
-                    "nothing is lost. After a rollback with memory, writes and CRDT updates "
-                    "from before and after it may have replaced each other; check them",
-                    self._store.path,
-                    address,
-                )
 
     def _save_sent(self, puller: str, sent: Sent) -> None:
         self._store.step(lambda table: Records(table).save_sent(puller, sent))
@@ -406,25 +348,15 @@ class Core:
         self._was_greeted |= isinstance(message, Hello)
         last = self.contacts.get(name)
         audited: Audits = ()
-        if last is not None and last.writer == writer:
+        head = peer.head
+        if last is not None and last.summary.settings.writer == writer:
+            head = max(head, last.head)
             answered = max(answered, last.answered)
             audited = last.audited
         if isinstance(message, HelloReply):
             audited = tuple([each for each in peer.audits if each not in message.unaudited])
-        head = max(peer.head, last.head) if last and last.writer == writer else peer.head
-        contact = Contact(
-            address,
-            writer,
-            peer.settings.region,
-            peer.state.known,
-            head,
-            answered,
-            env.monotonic(),
-            is_skipping=peer.damaged and bool(peer.state.skipped),
-            audits=peer.state.audits,
-            audited=audited,
-            unproven=node.unproven_with(peer),
-        )
+        unproven = node.unproven_with(peer)
+        contact = Contact(address, peer, head, answered, env.monotonic(), audited, unproven)
         self.contacts = {k: v for k, v in self.contacts.items() if k in members} | {name: contact}
         self._store.notify()
 
@@ -455,48 +387,14 @@ class Driver(Core):
         self, store: Store, options: Options, cluster: str, sweep_s: float | None, reconfigure: bool
     ) -> None:
         super().__init__(store, options, cluster, sweep_s, reconfigure)
-        self._stopping = asyncio.Event()
-        # A forked child would share an epoll object, and damage it when its copy of the loop dies.
-        self._selector = getattr(selectors, "PollSelector", selectors.SelectSelector)()
-        self._loop = asyncio.SelectorEventLoop(self._selector)
-        started: Future[None] = Future()
-        self._thread = threading.Thread(
-            target=self._run, args=(started,), name="honu-replication", daemon=True
-        )
-        self._thread.start()
-        store.services.callback(self._stop)
-        started.result()
-
-    def _run(self, started: "Future[None]") -> None:
-        loop = self._loop
-        _running.add(self)
-        try:
-            loop.run_until_complete(self._serve(started))
-        except BaseException as error:
-            if started.done():
-                self.node, self.error = None, f"replication has stopped: {error!r}"
-                log.exception("%s: replication has stopped", self._store.path)
-            else:
-                started.set_exception(error)
-        finally:
-            for task in (tasks := asyncio.all_tasks(loop)):
-                task.cancel()
-            loop.run_until_complete(asyncio.wait(tasks) if tasks else asyncio.sleep(0))
-            _running.discard(self)
-            loop.close()
-
-    async def _serve(self, started: "Future[None]") -> None:
-        try:
-            await self.start()
-            started.set_result(None)
-            await self._stopping.wait()
-        finally:
-            await self.stop()
-
-    def _stop(self) -> None:
-        with suppress(RuntimeError):  # the loop has closed
-            self._loop.call_soon_threadsafe(self._stopping.set)
-        self._thread.join()
+        thread = LoopThread(self.stop, "site", "honu-replication")
+        with ExitStack() as started:
+            _running.add(thread)
+            started.callback(_running.discard, thread)
+            thread.start()
+            started.callback(thread.stop)
+            thread.run(Call(self.start))
+            store.services.push(started.pop_all())
 
 
 def _release_sockets() -> None:
@@ -506,7 +404,7 @@ def _release_sockets() -> None:
     """
     while _running:
         with open(os.devnull) as nothing:
-            for descriptor in list(_running.pop()._selector.get_map() or ()):
+            for descriptor in list(_running.pop().selector.get_map() or ()):
                 os.dup2(nothing.fileno(), descriptor, inheritable=False)
 
 

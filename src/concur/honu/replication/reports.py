@@ -1,0 +1,46 @@
+"""What a site logs when its node observes something that an operator should know."""
+
+from logging import INFO, WARNING
+from pathlib import Path
+
+from concur.effects import Observe
+from concur.honu.replication.network import log
+from concur.protocols.honu.versions import show
+
+TEXTS = {
+    "refused": "no replication with {0}: {1!r}",
+    "blocked": "incomplete replication with {0}: {1!r}",
+    "member": "replica {0!r} is {1}",
+    "new_member": "another site has this site's id, so it is now replica {0}",
+    "repaired": "{path}: repaired damage at key {1} from {0}",
+    "clusters_merged": "{path}: merging with the cluster of {0}, which has data or members of its "
+    "own; give clusters that must stay apart different `cluster` names",
+    "discarded": "{path}: dropped values that {0} has seen and no longer holds. Either they were "
+    "deleted while this site was restored or removed, or a rollback with memory has cost them; "
+    "`history` has them, with `lost` set: {1}",
+    "unproven": "{path}: cannot prove that {0} has the same history, so waits rely on one "
+    "comparison of all keys. Only after a rollback with memory can that miss an overwritten write",
+    "rolled_back": "{path}: a peer has met another history of this site. Writes and CRDT updates "
+    "from the two may have replaced each other; check them, and the other sites' logs",
+    "went_back": "{path}: {0} has met a later state of this site. After a restore or a copy, "
+    "nothing is lost. After a rollback with memory, writes and CRDT updates from before and after "
+    "it may have replaced each other; check them",
+}
+"""By the name of the observation. The numbers stand for its values."""
+
+ROLLBACKS = ("rolled_back", "went_back")
+"""These are logged before their step commits. After that, a crash would leave no evidence."""
+
+
+def report(path: Path, observed: Observe) -> None:
+    """Log an observation of the site in `path`, if it has a text."""
+    if text := TEXTS.get(observed.name):
+        level = INFO if observed.name in ("member", "unproven") else WARNING
+        log.log(level, "%s", text.format(*map(_shown, observed.values), path=path))
+
+
+def _shown(value: object) -> object:
+    """Return a key, or a tuple of keys, as text. Other values stay as they are."""
+    if isinstance(value, tuple):
+        return ", ".join(map(show, value))
+    return show(value) if isinstance(value, bytes) else value
