@@ -110,14 +110,17 @@ def bare_lmdb(folder: Path, durable: bool, data: Data) -> Iterator[Arm]:
 
 @contextmanager
 def bare_rocksdb(folder: Path, durable: bool, data: Data) -> Iterator[Arm]:
-    from rocksdict import WriteBatch
+    from rocksdict import Rdict, WriteBatch, WriteOptions
 
-    from concur.honu.engines.rocksdb import connect
+    from concur.honu.engines.rocksdb import settings
 
     def iterate(prefix: bytes) -> Iterator[tuple[Any, Any]]:
         return takewhile((prefix_end(prefix),).__gt__, database.items(from_key=prefix))
 
-    with closing(connect(folder, durable)) as database:
+    with closing(Rdict(str(folder), settings())) as database:
+        writing = WriteOptions()
+        writing.sync = durable
+        database.set_write_options(writing)
         batch = WriteBatch(raw_mode=True)
         for key, value in data.items():
             batch.put(key.encode(), value)

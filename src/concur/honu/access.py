@@ -3,8 +3,8 @@
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Set
+from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 from typing import TypeVar
 
@@ -73,3 +73,10 @@ class Access(ABC):
             return result
         finally:
             self.listeners.discard(changed.set)
+
+
+def close_all(stores: Set[Access]) -> None:
+    """Close each of `stores`, even if closing another fails."""
+    with ExitStack() as stack:
+        for store in list(stores):
+            stack.callback(store.close)

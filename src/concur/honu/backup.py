@@ -9,7 +9,7 @@ import os
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
@@ -18,23 +18,17 @@ from concur.honu.engines import Engine
 from concur.honu.engines.base import failure
 from concur.honu.errors import StorageError
 from concur.honu.rebuild import rows_of, write_store
+from concur.honu.store import Store
 from concur.parts.engine import LOST, Row
 
-if TYPE_CHECKING:
-    from concur.honu.store import Store
 
-
-def backup(
-    store: "Store", path: str | os.PathLike[str], source: Iterator[Any] | None = None
-) -> None:
+def backup(store: Store, path: str | os.PathLike[str], source: Iterator[Any] | None = None) -> None:
     """Back up `store` to `path`, a new or empty directory, and sync it.
 
     Raises BadInput if `path` holds anything or is inside the database, StorageError if the copy
     fails or lacks keys, and Closed. A guest, which cannot hold a snapshot, passes the owner's as
     `source`: its last position, and then its rows.
     """
-    if not isinstance(path, str | os.PathLike) or not str(path) or "\0" in str(path):
-        raise BadInput(f"path: {path!r}, expected a directory")
     target = Path(os.path.realpath(expand_home(path)))
     store.view(lambda _: None)  # raises Closed before anything is created
 

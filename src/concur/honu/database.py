@@ -335,8 +335,7 @@ def open(
     ...     tokyo.get("users/ann", ticket=paris.put("users/ann", b"admin"), timeout_s=60)
     b'admin'
     """
-    if not isinstance(path, str | os.PathLike) or not str(path) or "\0" in str(path):
-        raise BadInput(f"path: {path!r}, expected a directory")
+    path = expand_home(path).absolute()
     flags = {"durable": durable, "reconfigure": reconfigure, "shared": shared}
     for option, flag in (*flags.items(), ("read_only", read_only)):
         if not isinstance(flag, bool):
@@ -371,7 +370,6 @@ def open(
     given = {option: repr(value) for option, value in replication.items() if value}
     if maintenance_interval_s != SWEEP_S:
         given["maintenance_interval_s"] = repr(maintenance_interval_s)
-    path = expand_home(path).absolute()
     wanted = Wanted(
         path, policies, given, engine, durable, maintenance_interval_s, options, reconfigure
     )

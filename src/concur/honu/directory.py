@@ -252,7 +252,12 @@ class Directory:
 
 
 def expand_home(path: str | os.PathLike[str]) -> Path:
-    """Return `path` with a leading `~` expanded, unless a directory has that very name."""
+    """Return `path` with a leading `~` expanded, unless a directory has that very name.
+
+    Raises BadInput if it is not a path.
+    """
+    if not isinstance(path, str | os.PathLike) or not str(path) or "\0" in str(path):
+        raise BadInput(f"path: {path!r}, expected a directory")
     given = os.fspath(path)
     return Path(given if os.path.exists(given.partition("/")[0]) else os.path.expanduser(given))
 

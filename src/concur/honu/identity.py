@@ -23,7 +23,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from concur.honu.errors import StorageError
 from concur.honu.log import BOOT
 from concur.honu.positions import Positions
-from concur.messages import decode, digest, encode
+from concur.messages import digest, encode
+from concur.protocols.honu.feed import read_row
 from concur.protocols.honu.records import Records
 
 if TYPE_CHECKING:
@@ -47,8 +48,7 @@ class Host:
     database that does not replicate must not import asyncio.
     """
 
-    def __init__(self) -> None:
-        self._left = 0
+    _left = 0
 
     def random_hex(self, size: int) -> str:
         """Return `size` random bytes in hexadecimal."""
@@ -142,11 +142,9 @@ class Writer:
 
 
 def _last_place(records: Records, place: Place) -> Place:
-    if (row := records.table.get(b"p")) is not None:
-        found: Place = decode(row, Place)
-        return found
-    inode = records.table.get(b"o")  # where a store of format 1 last listened
-    return place if inode is None or int(inode) == place.inode else Place(int(inode), b"")
+    inode = int(records.table.get(b"o") or place.inode)  # where a store of format 1 last listened
+    before = place if inode == place.inode else Place(inode, b"")
+    return read_row(records.table, b"p", Place, before)
 
 
 def claim_place(records: Records, place: Place, has_moved: bool) -> None:

@@ -2,7 +2,6 @@
 
 import ctypes
 import os
-from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
@@ -23,15 +22,13 @@ from concur.honu.log import Log
 from concur.honu.maintenance import Upkeep
 from concur.honu.migration import OLD_ENGINES, migrate
 from concur.honu.pages import Pages
+from concur.honu.policies import Choose
 from concur.honu.salvage import salvage
 from concur.honu.sharing.guest import Guest
 from concur.honu.store import Store
 from concur.honu.tail import Tail
 from concur.parts.engine import MemoryTable, Table, walk
 from concur.protocols.honu.records import Records, Settings, configure
-
-Choose = Callable[[Settings, bool], Settings]
-"""Maps the stored settings, or blank ones and True for a new store, to the settings to use."""
 
 logger = get_logger("concur.honu")
 
@@ -153,7 +150,7 @@ class Files:
         kind = self.kind
         staging = rebuild.staging_engine(kind)
         folder = self._opened.enter_context(scratch())
-        build(folder, staging)
+        build(folder)
         self.directory.unlock()
         self.directory = self._opened.enter_context(closing(Directory(folder)))
         self.directory.write_manifest(staging.name, folder / MANIFEST)

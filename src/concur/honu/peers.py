@@ -14,9 +14,10 @@ from concur.honu import identity
 from concur.honu.errors import PeerTimeout
 from concur.honu.identity import Place, claim_place
 from concur.honu.store import Store
-from concur.messages import decode, encode
+from concur.messages import encode
 from concur.parts.engine import Table
 from concur.parts.swim import MEMBERS_MAX, Member
+from concur.protocols.honu.feed import read_row
 from concur.protocols.honu.messages import Summary
 from concur.protocols.honu.plans import ready_audits
 from concur.protocols.honu.records import Records
@@ -89,9 +90,7 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
 
 def load_members(table: Table) -> Roster:
     """Return the durable fields of SWIM."""
-    row = table.get(b"w")
-    members: Roster = (None, ()) if row is None else decode(row, Roster)
-    return members
+    return read_row(table, b"w", Roster, (None, ()))
 
 
 def save_members(table: Table, own: Member | None, roster: tuple[Member, ...]) -> None:
@@ -118,8 +117,7 @@ def choose_cluster(table: Table, wanted: str | None, reconfigure: bool) -> str:
 
 def answered_seeds(table: Table) -> tuple[str, ...]:
     """Return the addresses that have answered while they were in `peers`."""
-    addresses: tuple[str, ...] = decode(table.get(b"j") or encode(()), tuple[str, ...])
-    return addresses
+    return read_row(table, b"j", tuple[str, ...], ())
 
 
 def save_answered_seeds(table: Table, addresses: Sequence[str]) -> None:
@@ -188,15 +186,10 @@ def list_peers(records: Records, driver: "Core | None") -> tuple[Peer, ...]:
     addresses.pop(records.settings.replica, None)
     states = {member.id: member.state for member in roster if node}
     states |= dict.fromkeys(state.removed, "removed")
-    peers = [
-        Peer(
-            address=address,
-            replica=replica,
-            name=stored_name(records.table, replica),
-            state=states.get(replica, "unknown"),
-        )
-        for replica, address in addresses.items()
-    ]
+    peers = []
+    for replica, address in addresses.items():
+        name, opinion = stored_name(records.table, replica), states.get(replica, "unknown")
+        peers.append(Peer(address=address, replica=replica, name=name, state=opinion))
     if driver is not None:
         met = {driver.network.address, *addresses.values(), *answered_seeds(records.table)}
         peers += [Peer(address=address) for address in set(driver.options.peers) - met]

@@ -16,7 +16,7 @@ from concur.protocols.honu.records import (
     qualify,
     unqualify,
 )
-from concur.protocols.honu.settings import RESOLUTIONS
+from concur.protocols.honu.settings import RESOLUTIONS, longest_match
 from concur.protocols.honu.versions import NAME_LENGTH_MAX
 
 T = TypeVar("T")
@@ -28,6 +28,9 @@ ByPrefix: TypeAlias = T | Mapping[Any, T]
 """One policy for every key, or a policy for each `Prefix`."""
 
 Merge: TypeAlias = Callable[[list[bytes]], bytes]
+
+Choose: TypeAlias = Callable[[Settings, bool], Settings]
+"""Maps the stored settings, or blank ones and True for a new store, to the settings to use."""
 
 
 def qualified(key: str | tuple[str, str], namespace: str = "") -> bytes:
@@ -49,11 +52,6 @@ def _by_prefix(option: str, given: Any, kind: Any) -> dict[bytes, Any] | None:
             raise BadInput(f"{option}: {policy!r}, expected {expected}")
         found[b"" if prefix is None else qualified(prefix)] = policy
     return found
-
-
-def _longest_match(policies: Mapping[bytes, T], key: bytes) -> T | None:
-    prefixes = [prefix for prefix in policies if key.startswith(prefix)]
-    return policies[max(prefixes)] if prefixes else None
 
 
 class Policies:
@@ -95,31 +93,28 @@ class Policies:
         """Return the settings to use. Raises BadInput if they change without `reconfigure`."""
         conflicts = dict(stored.conflicts if self._conflicts is None else self._conflicts)
         for prefix in sorted(self._merges):
-            if (_longest_match(conflicts, prefix) or Conflicts()).resolve != "siblings":
+            if longest_match(conflicts.items(), prefix, Conflicts()).resolve != "siblings":
                 conflicts[prefix] = Conflicts("siblings")
         retention = dict(stored.retention if self._retention is None else self._retention)
         name = stored.region if self._name is None else self._name
-        for option, old, wanted in (
-            ("name", stored.region or name, name),
-            ("retention", dict(stored.retention), retention),
-            ("conflicts", dict(stored.conflicts), conflicts),
-        ):
-            if old != wanted and not (new or self._reconfigure):
-                raise BadInput(
-                    f"{option}: {_shown(wanted)}, but the database has {_shown(old)}; pass "
-                    "reconfigure=True to change it"
-                )
-        return replace(
+        chosen = replace(
             stored,
             region=name,
             scope=self._scope or stored.scope,
             retention=tuple(sorted(retention.items())),
             conflicts=tuple(sorted(conflicts.items())),
         )
+        for option, old, wanted in differences(stored, chosen):
+            if old != "" and not (new or self._reconfigure):  # a site without a name may get one
+                raise BadInput(
+                    f"{option}: {_shown(wanted)}, but the database has {_shown(old)}; pass "
+                    "reconfigure=True to change it"
+                )
+        return chosen
 
     def merge(self, key: bytes, values: list[bytes]) -> bytes:
         """Merge the siblings of `key` with the user's function for it, or as CRDTs."""
-        function = _longest_match(self._merges, key)
+        function = longest_match(self._merges.items(), key, None)
         if function is None:
             with suppress(BadInput):  # CRDTs bring their own merge
                 return crdts.merge(values)
@@ -131,6 +126,16 @@ class Policies:
         if not isinstance(merged, bytes):
             raise BadInput(f"merge: returned {type(merged).__name__}, expected bytes")
         return merged
+
+
+def differences(old: Settings, new: Settings) -> list[tuple[str, Any, Any]]:
+    """Return each option in which two settings differ, with its two values."""
+    options = (
+        ("name", old.region, new.region),
+        ("retention", dict(old.retention), dict(new.retention)),
+        ("conflicts", dict(old.conflicts), dict(new.conflicts)),
+    )
+    return [(option, before, after) for option, before, after in options if before != after]
 
 
 def _shown(setting: str | Mapping[bytes, object]) -> object:

@@ -11,7 +11,8 @@ The row `g` lists the offsets of the entries that the feed still has.
 from bisect import bisect_left
 
 from concur.errors import BadInput
-from concur.messages import decode, digest, encode
+from concur.messages import digest, encode
+from concur.protocols.honu.feed import read_row
 from concur.protocols.honu.records import FeedTruncated, Records
 
 JUMP_BITS = 44
@@ -35,8 +36,7 @@ class Positions:
 
     def __init__(self, records: Records) -> None:
         self._records = records
-        row = records.table.get(b"g")
-        self._offsets: Offsets = () if row is None else decode(row, Offsets)
+        self._offsets: Offsets = read_row(records.table, b"g", Offsets, ())
 
     def of(self, number: int) -> int:
         """Return the position of the entry `number`."""

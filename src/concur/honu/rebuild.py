@@ -14,7 +14,6 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import cast
 
 from concur._internal.loggers import get_logger
 from concur.honu import identity, pages
@@ -30,15 +29,16 @@ from concur.honu.directory import (
     sync,
 )
 from concur.honu.engines import Engine, engine_class, is_built_in
+from concur.honu.engines.base import transaction
 from concur.honu.engines.built_in import reading
 from concur.honu.log import Log
 from concur.honu.tail import View
 from concur.messages import encode
-from concur.parts.engine import LOST, PAGE_ROWS, Row, Table, walk
+from concur.parts.engine import LOST, Row, walk
 from concur.protocols.honu.feed import Feed, FeedTruncated, Ring
 
-Builder = Callable[[Path, type[Engine]], object]
-"""Writes a store into an empty folder, with the given engine."""
+Builder = Callable[[Path], object]
+"""Writes a store into an empty folder, with the `staging_engine`."""
 
 
 def write_store(folder: Path, kind: type[Engine], head: int = 0, rows: Iterable[Row] = ()) -> None:
@@ -65,21 +65,12 @@ def rows_of(view: View) -> Iterator[Row]:
         except FeedTruncated:  # damage has left a gap
             after, step = after + step, 2 * step
 
-    def between(start: bytes, stop: bytes) -> Iterator[Row]:
-        while True:
-            with view.lock:
-                rows = view.range(start, stop, PAGE_ROWS)
-            if not rows:
-                return
-            yield from rows
-            start = rows[-1][0] + b"\0"
-
-    yield from between(b"a", b"f")
+    yield from view.intact(b"a", b"f")
     yield from sorted(ring.items())
-    yield from between(b"g", pages.END)
+    yield from view.intact(b"g", pages.END)
     with view.lock:  # last, because reading is what finds damage
         gaps = [(LOST + a, b) for each in view.pages.repaired.values() for a, b in each.gaps]
-        gaps += between(LOST, b"a")
+        gaps += view.intact(LOST, b"a")
     if gaps:
         get_logger("concur.honu").warning("%s: has lost rows, and so has its copy", view.pages.path)
     yield from sorted(gaps)
@@ -97,7 +88,7 @@ def commit(directory: Directory, kind: type[Engine], build: Builder) -> None:
         for each in filter(Path.exists, (draft, ready)):
             shutil.rmtree(each.rename(draft))
         draft.mkdir(0o700)
-        build(draft, staging_engine(kind))
+        build(draft)
         directory.write_manifest(kind.name, draft / MANIFEST)
         draft.rename(ready)
     finally:
@@ -149,17 +140,12 @@ def _refill(kind: type[Engine], folder: Path, staged: Path) -> None:
     """Replace all rows of an engine, which may keep them elsewhere, by the staged ones."""
     folder.mkdir(0o700, exist_ok=True)
     with closing(kind(folder, True)) as engine, reading(staging_engine(kind), staged) as new:
-        try:
-            for source in (engine, new):
-                for chunk in pages.chunks(walk(cast(Table, source), b"")):
-                    table = engine.begin()
+        for source in (engine, new):
+            for chunk in pages.chunks(walk(source, b"")):
+                with transaction(engine) as table:
                     for key, value in chunk.items():
                         if value and source is new:
                             table.put(key, value)
                         else:
                             table.delete(key)
-                    engine.commit()
-        except BaseException:
-            engine.rollback()
-            raise
     sync(folder, folder.parent)

@@ -6,7 +6,7 @@ versions are then merged like a peer's, and raise no version vector. So the stor
 to have seen a write that it has lost, and its peers return those.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -14,8 +14,6 @@ from typing import Any
 
 import msgspec
 from msgspec.structs import replace
-from xxhash import xxh3_64_digest as digest
-from xxhash import xxh3_64_intdigest as seed_of
 
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
@@ -28,8 +26,9 @@ from concur.honu.errors import Cleaned, StorageError
 from concur.honu.folding import Folder
 from concur.honu.log import Log
 from concur.honu.pages import Pages, Rows
-from concur.honu.pages.layout import Page, addresses
-from concur.honu.rebuild import rows_of, write_store
+from concur.honu.pages.layout import Page, addresses, row_checksum
+from concur.honu.policies import Choose
+from concur.honu.rebuild import rows_of, staging_engine, write_store
 from concur.honu.segments import HEADER_BYTES, MARKERS, parse, search
 from concur.honu.store import Store
 from concur.honu.tail import Tail, View
@@ -47,15 +46,9 @@ _IDENTITY = (b"c", b"j", b"msettings", b"mstate", b"p", b"w")
 """The rows that say who a site is, and whom it knows."""
 
 
-def salvage(
-    directory: Directory,
-    kind: type[Engine],
-    choose: Callable[[Settings, bool], Settings],
-    target: Path,
-    target_kind: type[Engine],
-) -> None:
+def salvage(directory: Directory, kind: type[Engine], choose: Choose, target: Path) -> None:
     """Write what is intact in `directory` into `target`."""
-    path = directory.path
+    path, target_kind = directory.path, staging_engine(kind)
     engine = pages = tail = None
     condition = "unreadable"
     is_whole = False
@@ -135,7 +128,7 @@ def _remains(path: Path, engine: Any, tail: Tail | None) -> Iterator[Rows]:
                 with suppress(msgspec.DecodeError, TypeError):
                     sums, keys, values = msgspec.msgpack.decode(page, type=Page)
                     rows = zip(keys, values, strict=False)
-                    yield {k: v for k, v in rows if digest(v, seed_of(k)) in sums}
+                    yield {k: v for k, v in rows if row_checksum(k, v) in sums}
         start = bytes([kind])
         with _despite_damage():  # a scan ends at the engine's first error, and lookups do not
             while tail and (found := tail.pages.scan(start, bytes([kind + 1]), 16)):
@@ -154,7 +147,7 @@ def _logged(path: Path, after: int) -> Iterator[Rows]:
             yield {key: row for key, row in writes.items() if isinstance(row, bytes)}
 
 
-def _blank(remains: Iterator[Rows], choose: Callable[[Settings, bool], Settings]) -> Any:
+def _blank(remains: Iterator[Rows], choose: Choose) -> Any:
     """Return the rows of a store that has the old one's identity, and has seen no write."""
     kept = {key: rows[key] for rows in remains for key in _IDENTITY if key in rows}
     table, row = MemoryTable(), kept.get(b"msettings")
@@ -171,16 +164,12 @@ def _blank(remains: Iterator[Rows], choose: Callable[[Settings, bool], Settings]
 
 def _chained(old: View) -> Iterator[tuple[bytes, Revision]]:
     """Yield the past versions of CRDTs whose chains of deltas are intact, with their keys."""
-    start = b"h"
     with _despite_damage():
-        while rows := old.range(start, b"i", 16):
-            for address, row in rows:
-                start = address + b"\0"
-                key = entries.current_address(address)[1:]
-                past = decode(row, Past)
-                with suppress(BadDelta):
-                    if past.link and (whole := archived(old, key, past.version.id)):
-                        yield key, whole
+        for address, row in old.intact(b"h", b"i", 16):
+            key, past = entries.current_address(address)[1:], decode(row, Past)
+            with suppress(BadDelta):
+                if past.link and (whole := archived(old, key, past.version.id)):
+                    yield key, whole
 
 
 def _keep(key: bytes, past: Revision, records: Records) -> None:

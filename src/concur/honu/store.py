@@ -10,12 +10,12 @@ import threading
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from concur._internal.loggers import get_logger
 from concur.errors import ConcurError
 from concur.honu import folding
-from concur.honu.access import Access
+from concur.honu.access import Access, T, close_all
 from concur.honu.errors import Closed
 from concur.honu.log import Log
 from concur.honu.pages import Pages
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from concur.honu.engines import Engine
     from concur.honu.identity import Place
 
-T = TypeVar("T")
 
 logger = get_logger("concur.honu")
 
@@ -348,11 +347,5 @@ def _disown_all() -> None:
         store._disown()
 
 
-def _close_all() -> None:
-    with ExitStack() as stores:
-        for store in _open_stores.copy():
-            stores.callback(store.close)
-
-
 os.register_at_fork(after_in_child=_disown_all)
-atexit.register(_close_all)
+atexit.register(close_all, _open_stores)

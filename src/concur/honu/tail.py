@@ -160,6 +160,16 @@ class Layer:
                 return found[:limit]
             start, page = end, max(limit, PAGE_ROWS)  # deletes have shortened the page
 
+    def intact(self, start: bytes, stop: bytes, page: int = PAGE_ROWS) -> Iterator[Row]:
+        """Yield the rows of a range that are not lost. The lock is free between two pages."""
+        while True:
+            with self.lock:
+                rows = self.range(start, stop, page)
+            if not rows:
+                return
+            yield from rows
+            start = rows[-1][0] + b"\0"
+
     def _keys(self, start: bytes, stop: bytes, limit: int) -> list[bytes]:
         index = self._index or _SortedKeys()
         self._index = None  # a signal may interrupt the update, or scan meanwhile

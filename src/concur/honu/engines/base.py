@@ -3,8 +3,8 @@
 import functools
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any, ClassVar, Protocol, TypeVar, cast
 
@@ -121,26 +121,34 @@ class Engine(ABC):
         return "read_snapshot" in next(vars(k) for k in type(self).__mro__ if reads & set(vars(k)))
 
 
+@contextmanager
+def transaction(engine: Engine) -> Iterator[Table]:
+    """Yield a transaction of `engine`, and commit it. If anything fails, roll it back."""
+    try:
+        yield engine.begin()
+        engine.commit()
+    except BaseException:
+        engine.rollback()
+        raise
+
+
 def is_damage(error: BaseException) -> bool:
     """Return whether a library's `error` is about the data, and not about access or resources."""
-    text = str(error)
-    return not (isinstance(error, OSError) or _NO_ACCESS.search(text)) and bool(
-        _DAMAGE.search(text)
-    )
+    is_access = isinstance(error, OSError) or _NO_ACCESS.search(str(error))
+    return not is_access and bool(_DAMAGE.search(str(error)))
 
 
 def failure(directory: Path, error: BaseException) -> StorageError:
     """Return the StorageError that reports the underlying library's `error`."""
     advice = "Check that the disk is writable and not full, then try again or reopen the database"
-    if is_damage(error):
-        advice = f"The files are damaged: {RECOVERY}"
     match error.args:
         case [bytes(message)]:  # from plyvel
             text = message.decode(errors="backslashreplace")
         case _:
             text = str(error)
-    if is_damage(error):  # otherwise the temporary folder may be the cause
-        text = _ALIAS.sub(lambda _: str(directory), text)
+    if is_damage(error):
+        advice = f"The files are damaged: {RECOVERY}"
+        text = _ALIAS.sub(lambda _: str(directory), text)  # a temporary folder is not the cause
     return StorageError(f"{directory}: {text}. {advice}")
 
 

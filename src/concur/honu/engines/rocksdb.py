@@ -11,7 +11,8 @@ from concur.honu.engines.locks import anchored, lasting_lock
 from concur.parts.engine import Row
 
 
-def _options() -> Options:
+def settings() -> Options:
+    """Return the options with which the engine opens a database."""
     options = Options(raw_mode=True)  # bytes only: nothing is pickled
     options.set_keep_log_file_num(2)
     options.set_max_open_files(128)  # by default all tables stay open, whatever `ulimit -n` is
@@ -20,15 +21,6 @@ def _options() -> Options:
     blocks.set_bloom_filter(10, False)
     options.set_block_based_table_factory(blocks)
     return options
-
-
-def connect(directory: Path, durable: bool) -> Rdict:
-    """Return a database with the engine's settings."""
-    database = Rdict(str(directory), _options())
-    writing = WriteOptions()
-    writing.sync = durable
-    database.set_write_options(writing)
-    return database
 
 
 class RocksDB(BuiltIn):
@@ -48,14 +40,14 @@ class RocksDB(BuiltIn):
         self._options = WriteOptions()
         self._options.sync = self.durable
         access = AccessType.read_only() if self._read_only else AccessType.read_write()
-        self._database = Rdict(str(anchor), _options(), access_type=access)
+        self._database = Rdict(str(anchor), settings(), access_type=access)
         opened.callback(self._close_database)
         if not self._read_only:
             opened.enter_context(lasting_lock(self.directory / "LOCK", fcntl.F_WRLCK))
 
     @staticmethod
     def _repair(folder: Path) -> None:
-        Rdict.repair(str(folder), _options())
+        Rdict.repair(str(folder), settings())
 
     def _get(self, key: bytes) -> bytes | None:
         return self._database.get(key)

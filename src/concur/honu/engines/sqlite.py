@@ -126,9 +126,8 @@ class SQLite(BuiltIn):
         return _get(self._reader, key)
 
     def _scan(self, start: bytes, stop: bytes, limit: int) -> list[Row]:
-        return self._reader.execute(
-            _OLD_SCAN if self._is_old else _SCAN, (start, stop, limit)
-        ).fetchall()
+        query = _OLD_SCAN if self._is_old else _SCAN
+        return self._reader.execute(query, (start, stop, limit)).fetchall()
 
     def _commit(self, writes: Writes) -> None:
         self._writer.apply()

@@ -4,7 +4,7 @@ Hashing the old rows would certify any damage in them, so they are first compare
 formats stored twice: the feed, the hash trees' index (rows `i`) and the checksums (rows `~`).
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import chain
 from pathlib import Path
 from time import monotonic
@@ -19,10 +19,11 @@ from concur.honu.directory import ENGINE, Directory, torn
 from concur.honu.engines import Engine
 from concur.honu.engines.built_in import BuiltIn, reading
 from concur.honu.migration.logs import log_problem
-from concur.honu.rebuild import write_store
+from concur.honu.policies import Choose
+from concur.honu.rebuild import staging_engine, write_store
 from concur.messages import digest, encode
 from concur.parts.engine import Row, Table, walk
-from concur.protocols.honu.records import Change, Records, Revision, Settings, Version, holds_store
+from concur.protocols.honu.records import Change, Records, Revision, Version, holds_store
 from concur.protocols.honu.versions import Vector, dots, pack, unpack
 
 PROGRESS_S = 5.0
@@ -34,13 +35,7 @@ logger = get_logger("concur.honu")
 _decode = msgspec.msgpack.decode
 
 
-def migrate(
-    directory: Directory,
-    kind: type[Engine],
-    choose: Callable[[Settings, bool], Settings],
-    target: Path,
-    target_kind: type[Engine],
-) -> None:
+def migrate(directory: Directory, kind: type[Engine], choose: Choose, target: Path) -> None:
     """Write the store of `directory` into `target`, unless it is damaged or `choose` raises."""
     folder = directory.path / ENGINE
     with reading(kind, folder, directory.read_only) as engine:
@@ -58,7 +53,7 @@ def migrate(
         rows = _with_progress(directory.path, walk(table, b""))
         rows = _audited(records, rows, folder) if checks else chain(rows, _disclaimer(records))
         try:
-            write_store(target, target_kind, records.head, _converted(rows))
+            write_store(target, staging_engine(kind), records.head, _converted(rows))
         except (IndexError, msgspec.DecodeError) as error:
             raise torn(folder, "a row cannot be decoded") from error
 

@@ -7,7 +7,7 @@ from math import ceil
 
 from msgspec.structs import replace
 
-from concur.honu.engines.base import Engine
+from concur.honu.engines.base import Engine, transaction
 from concur.honu.log import Cursor
 from concur.honu.pages.layout import (
     CURRENT,
@@ -175,14 +175,10 @@ def chunks(writes: Iterable[tuple[bytes, bytes | None]]) -> Iterator[Writes]:
 def create(engine: Engine, cursor: Cursor, head: int = 0, rows: Iterable[Row] = ()) -> None:
     """Store the sorted `rows` as the state at `cursor`, in several commits. The root comes last."""
     pages = Pages(engine, engine.directory, Root(cursor, head, (Checkpoint(head, cursor),)))
-    try:
-        for chunk in chunks(rows):
-            writer = PageWriter(pages, engine.begin())
+    for chunk in chunks(rows):
+        with transaction(engine) as table:
+            writer = PageWriter(pages, table)
             writer.update(chunk.items())
-            engine.commit()
-            pages.root = writer.root
-        PageWriter(pages, engine.begin()).finish()
-        engine.commit()
-    except BaseException:
-        engine.rollback()
-        raise
+        pages.root = writer.root
+    with transaction(engine) as table:
+        PageWriter(pages, table).finish()

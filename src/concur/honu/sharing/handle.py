@@ -7,23 +7,24 @@ import concurrent.futures.thread  # noqa: F401
 import logging  # noqa: F401
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing, nullcontext, suppress
 from pathlib import Path
 from time import monotonic, sleep
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from weakref import WeakSet
 
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput, ConcurError
 from concur.honu import log
-from concur.honu.access import Access
+from concur.honu.access import Access, T, close_all
 from concur.honu.backup import backup
 from concur.honu.directory import BUILDING, ENGINE, LOG, MANIFEST, NEXT, expand_home
 from concur.honu.engines import BUILT_IN
 from concur.honu.engines.base import failure
 from concur.honu.errors import Closed, Locked, StorageError
 from concur.honu.opening import open_store
+from concur.honu.policies import differences
 from concur.honu.services import Services, Wanted
 from concur.honu.sharing.channel import FOLLOW_S, OwnerGone, Rank, request_folder
 from concur.honu.sharing.guest import Guest, Unanswered
@@ -31,8 +32,6 @@ from concur.honu.sharing.owner import Owner
 from concur.honu.store import Store
 from concur.parts.engine import Row, Table
 from concur.protocols.honu.records import Records, Settings
-
-T = TypeVar("T")
 
 logger = get_logger("concur.honu")
 
@@ -248,13 +247,8 @@ class Handle(Access):
                 if ours.get(name) != theirs.get(name)
             ]
         chosen = self.wanted.policies.settings_for(store.settings, True)
-        for name, differs in (
-            ("name", chosen.region != store.settings.region),
-            ("retention", chosen.retention != store.settings.retention),
-            ("conflicts", chosen.conflicts != store.settings.conflicts),
-        ):
-            if differs:
-                found.append(f"{name}: another process has reconfigured it")
+        for name, _, _ in differences(store.settings, chosen):
+            found.append(f"{name}: another process has reconfigured it")
         for difference in found:
             if difference not in self.differences:
                 logger.warning("%s: %s", self.path, difference)
@@ -298,7 +292,7 @@ class Handle(Access):
         if call.attached:  # only the outermost call holds no lock of the store
             return work(*call.attached)
         attached = self._attached
-        if attached and self._watched and _has_changed(self._watched):
+        if attached and self._watched and self._watched != _stamps(self._watched):
             self._detach(attached.store)
         while True:
             attached = self._attached or self._attach()
@@ -397,11 +391,11 @@ def _watch(path: Path) -> dict[str, object]:
     with suppress(OSError):
         if not (path / LOG).exists():
             files += [path / ENGINE, *(path / ENGINE).rglob("*")]
-    return {file: _stamp(file) for file in map(str, files)}
+    return _stamps(map(str, files))
 
 
-def _has_changed(watched: dict[str, object]) -> bool:
-    return any(_stamp(file) != stamp for file, stamp in watched.items())
+def _stamps(files: Iterable[str]) -> dict[str, object]:
+    return {file: _stamp(file) for file in files}
 
 
 def _stamp(file: str) -> object:
@@ -435,13 +429,7 @@ def _in_child() -> None:
             handle._own_at = NEVER
 
 
-def _close_all() -> None:
-    with ExitStack() as handles:
-        for handle in _handles.copy():
-            handles.callback(handle.close)
-
-
 os.register_at_fork(
     before=_before_fork, after_in_parent=lambda: _forking.locks.close(), after_in_child=_in_child
 )
-atexit.register(_close_all)
+atexit.register(close_all, _handles)

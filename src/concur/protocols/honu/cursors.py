@@ -12,6 +12,7 @@ import msgspec
 
 from concur.messages import Count, decode, encode
 from concur.parts.engine import walk
+from concur.protocols.honu.feed import read_row
 from concur.protocols.honu.merge import Merging
 from concur.protocols.honu.ranges import Range
 from concur.protocols.honu.stability import Audits
@@ -71,9 +72,7 @@ class Following(Merging):
 
     def cursor(self, peer: str) -> Cursor:
         """Return the cursor into the feed of `peer`."""
-        row = self.table.get(CURSOR + peer.encode())
-        found: Cursor = Cursor() if row is None else decode(row, Cursor)
-        return found
+        return read_row(self.table, CURSOR + peer.encode(), Cursor, Cursor())
 
     def save_cursor(self, peer: str, cursor: Cursor) -> None:
         """Replace the cursor into the feed of `peer`."""
@@ -92,9 +91,7 @@ class Following(Merging):
 
     def sent(self, peer: str) -> Sent:
         """Return the marks that `peer` may hold."""
-        row = self.table.get(SENT + peer.encode())
-        found: Sent = Sent() if row is None else decode(row, Sent)
-        return found
+        return read_row(self.table, SENT + peer.encode(), Sent, Sent())
 
     def save_sent(self, peer: str, sent: Sent) -> None:
         """Replace the marks that `peer` may hold."""

@@ -2,7 +2,7 @@
 
 from abc import ABC, abstractmethod
 from bisect import bisect_left
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -14,13 +14,9 @@ from concur.protocols.honu.cached import cached_property
 from concur.protocols.honu.history import archive, is_marked, past_address
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.stability import State
-from concur.protocols.honu.versions import (
-    Vector,
-    Version,
-    current,
-    join,
-    unpack,
-)
+from concur.protocols.honu.versions import Vector, Version, current, join, unpack
+
+T = TypeVar("T")
 
 STEP_ROWS_MAX = 256
 """The default number of rows in one step of background work."""
@@ -60,6 +56,12 @@ class Cursors(msgspec.Struct, frozen=True, array_like=True):
 
 
 _change = msgspec.msgpack.Decoder(Change).decode
+
+
+def read_row(table: Table, key: bytes, kind: Any, default: T) -> T:
+    """Return the value of type `kind` in the row `key`, or `default` if there is no such row."""
+    row = table.get(key)
+    return default if row is None else decode(row, kind)
 
 
 class ChangeLog(ABC):
@@ -163,14 +165,12 @@ class Feed:
     @cached_property
     def state(self) -> State:
         """The store's replication state."""
-        row = self.table.get(b"mstate")
-        return State() if row is None else decode(row, State)
+        return read_row(self.table, b"mstate", State, State())
 
     @cached_property
     def cursors(self) -> Cursors:
         """How far the background work has come."""
-        row = self.table.get(b"mcursors")
-        return Cursors() if row is None else decode(row, Cursors)
+        return read_row(self.table, b"mcursors", Cursors, Cursors())
 
     def save(self, state: State) -> None:
         """Replace the replication state."""

@@ -43,11 +43,8 @@ class VersionUnavailable(ConcurError, LookupError):
 
 
 def _address(key: bytes, version: VersionId) -> bytes:
-    return b"%b\0%b%b" % (
-        key,
-        (COUNT_MAX - version[0]).to_bytes(8, signed=True),
-        version[1].encode(),
-    )
+    inverted = (COUNT_MAX - version[0]).to_bytes(8, signed=True)
+    return b"%b\0%b%b" % (key, inverted, version[1].encode())
 
 
 def archive(table: Table, key: bytes, revision: Revision, now_ns: int, lost: bool = False) -> None:

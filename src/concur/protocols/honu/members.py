@@ -10,7 +10,7 @@ from concur.messages import COUNT_MAX, decode, digest, encode
 from concur.parts.engine import RowsLost
 from concur.protocols.honu.batches import keep, load, name_of, release
 from concur.protocols.honu.cursors import CURSOR, SENT, Following
-from concur.protocols.honu.feed import STEP_ROWS_MAX
+from concur.protocols.honu.feed import STEP_ROWS_MAX, read_row
 from concur.protocols.honu.forks import FORKS_MAX, Fork, Forks, Tip, Tips, bounded, is_reused
 from concur.protocols.honu.history import discarded, prune, take_discarded
 from concur.protocols.honu.ranges import END, Range, contains, intersect, ranges_of, scan, subtract
@@ -73,7 +73,7 @@ class Members(Following):
 
     def _ends(self) -> dict[str, Tip]:
         """Return the last tip of each past writer of this store that has no known fork."""
-        return dict(decode(self.table.get(ENDS) or encode({}), dict[str, Tip]))
+        return read_row(self.table, ENDS, dict[str, Tip], {})
 
     def check_tips(self, peer: Settings, state: State) -> Verdict:
         """Compare a peer's tips of this store's writers with the feed.
@@ -317,10 +317,8 @@ class Members(Following):
 
     def exposed(self) -> tuple[bytes, ...]:
         """Return the prefixes that this store had shared with a peer before format 3."""
-        if (row := self.table.get(b"mexposed")) is None:  # a store of format 1 kept no record
-            return self.settings.scope
-        found: tuple[bytes, ...] = decode(row, tuple[bytes, ...])
-        return found
+        # A store of format 1 kept no record.
+        return read_row(self.table, b"mexposed", tuple[bytes, ...], self.settings.scope)
 
     def track_scopes(self, *peers: Settings) -> None:
         """Record the scopes of `peers`, and forget those of removed members."""
@@ -333,7 +331,7 @@ class Members(Following):
 
     def scope_shared_with(self, replica: str) -> tuple[bytes, ...]:
         """Return the prefixes that this store and the admitted member `replica` both hold."""
-        scopes: Scopes = decode(self.table.get(b"mscopes") or encode(()), Scopes)
+        scopes: Scopes = read_row(self.table, b"mscopes", Scopes, ())
         return dict(scopes).get(replica, self.settings.scope)
 
     def vouched(self, peer: Settings, known: Vector) -> Vector:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from concur.messages import decode, encode
 from concur.parts.engine import prefix_end
 from concur.protocols.honu.batches import Batch, completed, keep, load, name_of, release
-from concur.protocols.honu.feed import Feed
+from concur.protocols.honu.feed import Feed, read_row
 from concur.protocols.honu.forks import NO_DOUBTS, Doubts, doubtful, is_reused
 from concur.protocols.honu.history import archive, archived, is_marked, keep_discarded
 from concur.protocols.honu.incarnations import outlived, overruled
@@ -194,14 +194,12 @@ class Merging(Feed):
             return new
         release(self.table, key, [each for each in held if each not in winners])
         if held and (not winners or winners[0].version.counter < held[0].version.counter):
-            self.save(
-                self.state.with_floor(held[0].version.counter, self.settings.conflicts_of(key))
-            )
+            policy = self.settings.conflicts_of(key)
+            self.save(self.state.with_floor(held[0].version.counter, policy))
         # A peer's next edit may have replaced a losing delete before this store saw the conflict.
         passed = [r for r in held if any(w.version.supersedes(r.version.dot) for w in winners)]
-        deletes = [
-            v for v in overruled(winners + passed, winners) if v not in overruled(held, held)
-        ]
+        counted = overruled(held, held)
+        deletes = [each for each in overruled(winners + passed, winners) if each not in counted]
         for version in outlived(held, winners) + deletes:
             self._count_loss(key, version, now_ns)
         if winners:
@@ -243,9 +241,9 @@ class Merging(Feed):
 
     def dropped(self, key: bytes) -> tuple[Version, ...]:
         """Return the versions of `key` that were dropped before `known` covered them."""
-        row = self.table.get(DROPPED + key) if self._has_dropped else None
-        found: tuple[Version, ...] = () if row is None else decode(row, tuple[Version, ...])
-        return found
+        if not self._has_dropped:
+            return ()
+        return read_row(self.table, DROPPED + key, tuple[Version, ...], ())
 
     def _note_dropped(
         self, key: bytes, gone: list[Revision], winners: list[Revision], ours: Mapping[str, int]

@@ -25,13 +25,7 @@ from concur.protocols.honu.hybrid import describe_skew
 from concur.protocols.honu.messages import Hello, HelloReply, Offer, Pulled, RequestId, Summary
 from concur.protocols.honu.parcels import BLOCK_BYTES, Partial
 from concur.protocols.honu.plans import LAG_MAX, Scrub, lag
-from concur.protocols.honu.pull_messages import (
-    Piece,
-    Probe,
-    Pull,
-    PullReply,
-    Span,
-)
+from concur.protocols.honu.pull_messages import Piece, Probe, Pull, PullReply, Span
 from concur.protocols.honu.ranges import Range, contains, intersect, subtract
 from concur.protocols.honu.settings import describe_dispute, disputed, shared_scope
 from concur.protocols.honu.stability import AUDITS_MAX
@@ -232,8 +226,7 @@ class Pulling(Transferring):
         probe = reconcile.probe(self.table, span, window.size_bytes // 64) if span else Probe()
         if span and (asked := probe.span):
             rest = (replace(span, start=asked.stop),) if asked.stop < span.stop else ()
-            transfer = replace(transfer, pending=rest + transfer.pending[1:])
-            self.transfers = self.transfers.put(address, transfer)
+            self.update_transfer(address, pending=rest + transfer.pending[1:])
         span = probe.span
         data = encode(probe)
         packed = b""
@@ -264,8 +257,7 @@ class Pulling(Transferring):
         if transfer.attempts + 1 >= ATTEMPTS_MAX:
             self.abandon_pull(address)
             return
-        transfer = replace(transfer, attempts=transfer.attempts + 1)
-        self.transfers = self.transfers.put(address, transfer)
+        self.update_transfer(address, attempts=transfer.attempts + 1)
         self.send_pull(address, 0)
         self.await_progress(address)
 
@@ -361,8 +353,7 @@ class Pulling(Transferring):
             # The source lacks the parcel. Fetch those that it holds; a later pull gets the rest.
             transfer = self.transfers[source]
             others = tuple([each for each in transfer.awaited if each[0].checksum != m.checksum])
-            transfer = replace(transfer, awaited=others, complete=False)
-            self.transfers = self.transfers.put(source, transfer)
+            self.update_transfer(source, awaited=others, complete=False)
         if source in self.transfers:
             self.advance(source, self.transfers[source])
 

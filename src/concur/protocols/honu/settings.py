@@ -1,5 +1,6 @@
 """A store's settings: its identity, the prefixes that it replicates, and its policies by prefix."""
 
+from collections.abc import Iterable
 from typing import Any, TypeVar
 
 import msgspec
@@ -178,17 +179,18 @@ class Settings(msgspec.Struct, frozen=True, array_like=True):
 
     def conflicts_of(self, key: bytes) -> Conflicts:
         """Return the conflict policy of `key`."""
-        return _longest_match(self.conflicts, key, _LATEST)
+        return longest_match(self.conflicts, key, _LATEST)
 
     def retention_of(self, key: bytes) -> Retention:
         """Return the retention policy of `key`."""
-        return _longest_match(self.retention, key, _KEEP_ALL)
+        return longest_match(self.retention, key, _KEEP_ALL)
 
 
 _LATEST, _KEEP_ALL = Conflicts(), Retention()
 
 
-def _longest_match(policies: tuple[tuple[bytes, T], ...], key: bytes, found: T) -> T:
+def longest_match(policies: Iterable[tuple[bytes, T]], key: bytes, found: T) -> T:
+    """Return the policy with the longest prefix of `key`, or `found` if there is none."""
     length = -1
     for prefix, policy in policies:
         if len(prefix) > length and key.startswith(prefix):

@@ -1,5 +1,7 @@
 """The state of the pulls in flight: their requests, and the parcels that they fetch in pieces."""
 
+from typing import Any
+
 import msgspec
 from msgspec.structs import replace
 
@@ -9,12 +11,7 @@ from concur.protocols.honu import parcels
 from concur.protocols.honu.messages import RequestId, Summary
 from concur.protocols.honu.parcels import BLOCK_BYTES, Partial
 from concur.protocols.honu.plans import Mode, Scrub
-from concur.protocols.honu.pull_messages import (
-    Fetch,
-    LinkEstimate,
-    Parcel,
-    Span,
-)
+from concur.protocols.honu.pull_messages import Fetch, LinkEstimate, Parcel, Span
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.source import Source
 from concur.protocols.honu.stability import Audits
@@ -86,10 +83,11 @@ class Transferring(Source):
     partials: Map[str, Partial] = Map()  # by checksum; they outlive pulls
     windows: Map[str, int] = Map()  # by address: the bytes in the window of the last pull
 
+    def update_transfer(self, address: str, **fields: Any) -> None:
+        self.transfers = self.transfers.put(address, replace(self.transfers[address], **fields))
+
     def record_request(self, address: str, flight: Flight) -> None:
-        transfer = self.transfers[address]
-        transfer = replace(transfer, flights=(*transfer.flights, flight))
-        self.transfers = self.transfers.put(address, transfer)
+        self.update_transfer(address, flights=(*self.transfers[address].flights, flight))
 
     def new_flight(self, window: Window) -> Flight:
         self.last_request += 1
@@ -127,8 +125,7 @@ class Transferring(Source):
         transfer = self.transfers.get(address)
         if transfer and 0 < path.rtt_ns_min < transfer.window.path.rtt_ns_min:
             shared = replace(transfer.window.path, rtt_ns_min=path.rtt_ns_min)
-            window = replace(transfer.window, path=shared)
-            self.transfers = self.transfers.put(address, replace(transfer, window=window))
+            self.update_transfer(address, window=replace(transfer.window, path=shared))
 
     def fetch_pieces(self, address: str) -> None:
         """Fill the window with blocks that no pull of this replica has asked for."""
