@@ -356,12 +356,10 @@ def test_a_node_binds_another_address_than_its_public_one_and_requires_tls(tmp_p
 
 
 def other_protocols():
-    from concur.embedded.settings import node_config
 
     for kind in concur.all_protocols():
         try:
-            node_config("a", addresses(), directory="x", protocol=kind, join=None, cluster="x",
-                        listen=None, admin="", tls=None, insecure=False)  # fmt: skip
+            concur.aio.embed("a", addresses(), directory="x", protocol=kind)  # it starts nothing
         except concur.BadInput:
             continue
         if kind.name != "raft":

@@ -9,34 +9,21 @@ import inspect
 from collections.abc import Callable
 from typing import Any, ParamSpec
 
+from concur import embedded
 from concur._internal.loop_thread import Call
-from concur.embedded import entry
-from concur.embedded.cluster import AsyncClusterNode, AsyncConnectedNode, AsyncEmbeddedNode
-from concur.embedded.leases import AsyncLease
-from concur.embedded.objects.client import AsyncObject
+from concur.embedded import entry, proxies
+from concur.embedded.cluster import AsyncClusterNode
 from concur.embedded.proxies import FORMS, Blocking, BlockingNode
-from concur.embedded.recipes import containers, cron, locks, queue, registry, topic
-from concur.embedded.recipes.rate_limit import AsyncRateLimit
-from concur.embedded.recipes.saga import AsyncSaga
-from concur.embedded.recipes.sequence import AsyncSequence
-from concur.embedded.store import AsyncStore
-from concur.embedded.watch import AsyncWatch
 
 P = ParamSpec("P")
 
-for _kind in (
-    AsyncEmbeddedNode, AsyncConnectedNode, AsyncObject, AsyncStore, AsyncLease, AsyncWatch,
-    containers.AsyncCounter, locks.AsyncHold, locks.AsyncLock, locks.AsyncReadWriteLock,
-    locks.AsyncSemaphore, locks.AsyncElection, registry.AsyncRegistry, registry.AsyncRegistration,
-    queue.AsyncQueue, queue.AsyncDelivery, queue.AsyncJob, topic.AsyncTopic, topic.AsyncProducer,
-    topic.AsyncConsumer, topic.AsyncBatch, AsyncSequence, cron.AsyncCron, AsyncRateLimit, AsyncSaga,
-):  # fmt: skip
-    _name, _base = (
-        _kind.__name__.replace("Async", "Blocking"),
-        FORMS.get(_kind.__mro__[1], Blocking),
-    )
-    _doc = f"The blocking form of `{_kind.__name__}`."
-    FORMS[_kind] = type(_name, (_base,), {"__doc__": _doc, "__module__": __name__})
+
+# The package's exports say which forms exist. In their order, a lock precedes its subclass.
+for _name in embedded.__all__:
+    if _name.startswith("Blocking") and not hasattr(proxies, _name):
+        _kind = getattr(embedded, _name.replace("Blocking", "Async"))
+        _members = {"__doc__": f"The blocking form of `{_kind.__name__}`.", "__module__": __name__}
+        FORMS[_kind] = type(_name, (FORMS.get(_kind.__mro__[1], Blocking),), _members)
 globals().update({form.__name__: form for form in FORMS.values()})
 
 

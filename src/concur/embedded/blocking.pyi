@@ -169,6 +169,85 @@ class BlockingSet:
     def __len__(self) -> int: ...
     def __iter__(self) -> Iterator[Any]: ...
 
+class BlockingBatch:
+    """Consecutive records of one partition, and the output to commit with them."""
+    @property
+    def records(self) -> list[Record]: ...
+    @property
+    def skipped(self) -> int: ...
+    def send(self, topic: BlockingTopic, value: Any, *, key: Any = None) -> None:
+        """Append a record to `topic` when the batch commits."""
+    def put(self, target: BlockingDict, key: Any, value: Any) -> None:
+        """Set `key` in the dict `target` when the batch commits."""
+    def commit(self, *operations: Operation) -> bool:
+        """Atomically advance the group's offset, and write the output and the store's `operations`."""
+
+class BlockingConnectedNode(BlockingNode):
+    """The result of `concur.connect`: a client of a cluster, with no replica."""
+
+class BlockingConsumer:
+    """A member of a consumer group. Use it in `with`, and iterate over it to get batches."""
+    @property
+    def partitions(self) -> list[int]: ...
+    def __enter__(self) -> Self: ...
+    def __exit__(self, *error: Any) -> None: ...
+    def __iter__(self) -> Self: ...
+    def __next__(self) -> BlockingBatch: ...
+    def poll(self, *, timeout_s: float = 0) -> BlockingBatch | None:
+        """Return the next batch, or None if there is none within `timeout_s` seconds."""
+
+class BlockingCounter:
+    """A replicated signed 64-bit integer that starts at 0: `node.counter(name)`."""
+    @property
+    def name(self) -> str: ...
+    @property
+    def prefix(self) -> bytes: ...
+    def get(self, *, local: bool = False) -> int:
+        """Return the value. With `local`, it may be stale."""
+    def add(self, amount: int = 1) -> int:
+        """Add `amount`, and return the new value. The replicas add, so callers never conflict."""
+    def set(self, value: int) -> None:
+        """Replace the value."""
+    def cas(self, expected: int, value: int) -> bool:
+        """Replace the value if it equals `expected`, and return whether it did."""
+    def watch(self, *, since: int | None = None) -> BlockingWatch[Change]:
+        """Return an iterator over the changes after revision `since`; by default from now on."""
+
+class BlockingCron:
+    """A job that one of several processes runs on a schedule: `node.cron(name, schedule)`."""
+    @property
+    def name(self) -> str: ...
+    @property
+    def prefix(self) -> bytes: ...
+    def upcoming(self, count: int = 1) -> list[datetime]:
+        """Return the next `count` scheduled times, in the job's time zone."""
+    def last(self) -> Run | None:
+        """Return the latest run, or None if there has been none."""
+    def run(self, job: Job, *, idempotent: bool = False, lookup: Job | None = None) -> None:
+        """Call `job(run)` at the scheduled times while this process leads, until cancelled."""
+    def running(
+        self, job: Job, *, idempotent: bool = False, lookup: Job | None = None
+    ) -> AbstractContextManager[None]:
+        """Return a context manager that does what `run` does, in the background."""
+
+class BlockingDelivery:
+    """The context manager that `AsyncQueue.take` returns."""
+    def __enter__(self) -> BlockingJob: ...
+    def __exit__(self, kind: Any, error: BaseException | None, traceback: Any) -> None: ...
+
+class BlockingElection:
+    """An election of one leader among any number of processes: `node.election(name)`."""
+    @property
+    def name(self) -> str: ...
+    @property
+    def prefix(self) -> bytes: ...
+    def lead(self, value: Any = None, *, timeout_s: float | None = None) -> BlockingLock:
+        """Return a lock whose holder is the leader, and announces `value`, such as its address."""
+    def leader(self) -> Leader | None:
+        """Return the current leader, or None if there is no candidate."""
+    def watch(self) -> Iterator[Leader | None]:
+        """Yield the current leader or None, and again at each change. It may skip short terms."""
+
 class BlockingEmbeddedNode(BlockingNode):
     """The result of `concur.embed`: a member of a cluster, whose replica is a child process."""
     @property
@@ -195,8 +274,75 @@ class BlockingEmbeddedNode(BlockingNode):
     ) -> None:
         """Switch a cluster with `protocol="virtual-log"` to another protocol, without downtime."""
 
-class BlockingConnectedNode(BlockingNode):
-    """The result of `concur.connect`: a client of a cluster, with no replica."""
+class BlockingHold:
+    """One acquisition of a lock, a permit or a leadership."""
+    @property
+    def token(self) -> int: ...
+    @property
+    def guard(self) -> Compare: ...
+    @property
+    def valid(self) -> bool:
+        """Whether the hold certainly has not expired. A pause can outdate the answer at once."""
+    def wait_lost(self) -> None:
+        """Wait until `valid` is False."""
+    def release(self) -> None:
+        """End the hold. This raises no error; during an outage it continues in the background."""
+
+class BlockingJob:
+    """One delivery of a job."""
+    @property
+    def id(self) -> int: ...
+    @property
+    def deliveries(self) -> int: ...
+    @property
+    def token(self) -> int: ...
+    @property
+    def guard(self) -> Compare: ...
+    @property
+    def value(self) -> Any:
+        """What was put. Raises `Undecodable` if it does not fit the queue's `type`."""
+    @property
+    def raw(self) -> Any:
+        """The value as a queue without a `type` reads it, or its bytes if that fails too."""
+    def dead_letter(self) -> None:
+        """Move the job, unchanged, to the queue's `dead_letters`. Raises as `ack` does."""
+    def ack(self, *operations: Operation) -> None:
+        """Remove the job now, atomically with the store's `operations`."""
+
+class BlockingLease:
+    """A lease. Keys that are put with it are deleted when it expires or is revoked."""
+    @property
+    def id(self) -> int: ...
+    @property
+    def ttl_s(self) -> float: ...
+    @property
+    def revoked(self) -> bool: ...
+    @property
+    def valid(self) -> bool:
+        """Whether the lease certainly has not expired."""
+    def grant(self) -> None:
+        """Create the lease. After an error there is at most an empty lease, which expires."""
+    def renew(self, *, timeout_s: float | None = None) -> bool:
+        """Restart the time to live. Returns False if the lease has expired or was revoked."""
+    def wait_lost(self) -> None:
+        """Wait until `valid` is False."""
+    def wait_ended(self) -> None:
+        """Wait until the lease is revoked here, or a renewal finds that it has expired."""
+    def revoke(self, *, wait: bool = True) -> None:
+        """Stop renewing, and delete the lease and its keys."""
+    def __enter__(self) -> Self: ...
+    def __exit__(self, *error: Any) -> None: ...
+
+class BlockingLock:
+    """A fair lock with fencing tokens: `node.lock(name)`. It is not reentrant."""
+    @property
+    def name(self) -> str: ...
+    @property
+    def prefix(self) -> bytes: ...
+    def acquire(self) -> BlockingHold:
+        """Wait for the lock, and return the hold, which the caller must release."""
+    def __enter__(self) -> BlockingHold: ...
+    def __exit__(self, kind: Any, error: BaseException | None, traceback: Any) -> None: ...
 
 class BlockingObject:
     """A proxy for a replicated object, such as `node["bank"]`, with its commands and queries."""
@@ -206,6 +352,102 @@ class BlockingObject:
     def with_timeout(self, timeout_s: float) -> BlockingObject:
         """Return a proxy whose calls give up after `timeout_s` seconds."""
     def __getattr__(self, method: str) -> Callable[..., Any]: ...
+
+class BlockingProducer:
+    """Appends records to a topic, in order and without duplicates. Use it in `with`."""
+    @property
+    def sequence(self) -> int: ...
+    def __enter__(self) -> Self: ...
+    def __exit__(self, *error: Any) -> None: ...
+    def send(self, value: Any, *, key: Any = None, sequence: int | None = None) -> None:
+        """Append a record. Records with equal keys go to one partition; others take turns."""
+    def send_all(self, records: Iterable[tuple[Any, Any]], *, sequence: int | None = None) -> None:
+        """Append up to 3,000 (key, value) pairs atomically, as one `send`."""
+
+class BlockingQueue:
+    """A work queue that delivers each job at least once, oldest first: `node.queue(name)`."""
+    @property
+    def name(self) -> str: ...
+    @property
+    def prefix(self) -> bytes: ...
+    def put(self, value: Any) -> int:
+        """Add a job, and return its id. After an `IndefiniteError` it may have been added."""
+    def dead_letters(self) -> BlockingQueue:
+        """Return the queue `NAME.dead`, without a type, which holds the jobs that were given up."""
+    def size(self) -> int:
+        """Return the number of unacknowledged jobs, including those in progress."""
+    def take(self, *, ttl_s: float = 30, timeout_s: float | None = None) -> BlockingDelivery:
+        """Return a context manager that waits for a job, and gives it as an `AsyncJob`."""
+
+class BlockingRateLimit:
+    """One client's share of a rate limit: `node.rate_limit(name, capacity)`."""
+    @property
+    def name(self) -> str: ...
+    @property
+    def prefix(self) -> bytes: ...
+    @property
+    def rate(self) -> float:
+        """The permits per second that this client may use now; 0 while its lease is in doubt."""
+    def want(self, rate: float) -> None:
+        """Ask for `rate` permits per second, from the next refresh on."""
+    def acquire(self, permits: float = 1, *, timeout_s: float | None = None) -> None:
+        """Wait until `rate` allows `permits` more. Raises `NotAcquired` after `timeout_s`."""
+    def __enter__(self) -> Self: ...
+    def __exit__(self, *error: Any) -> None: ...
+
+class BlockingReadWriteLock:
+    """A lock for many readers or one writer: `node.rwlock(name)`."""
+    def read(self) -> BlockingLock:
+        """Return the shared lock, which waits only for earlier writers."""
+    def write(self) -> BlockingLock:
+        """Return the exclusive lock, which waits for all earlier readers and writers."""
+
+class BlockingRegistration:
+    """An entry in a registry, which `with` adds and removes."""
+    def __enter__(self) -> Self: ...
+    def __exit__(self, *error: Any) -> None: ...
+
+class BlockingRegistry:
+    """The live instances of a service: `node.registry(name)`."""
+    def register(
+        self, instance: str, value: Any = None, *, ttl_s: float = 10
+    ) -> BlockingRegistration:
+        """Return a context manager that lists `instance` with `value`, such as its address."""
+    def instances(self, *, local: bool = False) -> dict[str, Any]:
+        """Return the values by instance. With `local`, they may be stale."""
+    def snapshot(self, *, local: bool = False) -> Snapshot:
+        """Return the values by instance, and the revision from which to watch them."""
+    def watch(self, *, since: int | None = None) -> BlockingWatch[Change]:
+        """Return an iterator over arrivals and departures after revision `since`, or from now."""
+
+class BlockingSaga:
+    """Steps that all complete or are all compensated, despite crashes: `node.saga(name, steps)`."""
+    @property
+    def name(self) -> str: ...
+    @property
+    def prefix(self) -> bytes: ...
+    def run(self, id: str, input: Any = None) -> Outcome:
+        """Execute the saga under the unique `id`, and return its outcome."""
+    def recovering(self) -> AbstractContextManager[None]:
+        """Return a context manager that resumes, in the background, what other processes left."""
+    def pending(self) -> list[str]:
+        """Return the ids of the unfinished executions."""
+    def outcome(self, id: str) -> Outcome | None:
+        """Return the outcome of `id`, or None if it is unfinished or unknown."""
+    def forget(self, id: str) -> bool:
+        """Delete the outcome of `id`, which can then run again. Return whether there was one."""
+
+class BlockingSemaphore(BlockingLock):
+    """A lock with up to `permits` holders: `node.semaphore(name, permits)`."""
+
+class BlockingSequence:
+    """Unique integers from 1, with possible gaps: `node.sequence(name, cache=)`."""
+    @property
+    def name(self) -> str: ...
+    @property
+    def prefix(self) -> bytes: ...
+    def next(self) -> int:
+        """Return the next value. After an error, call it again: at worst, values are skipped."""
 
 class BlockingStore:
     """Ordered byte keys with revisions, transactions, leases and watches: `node.store`."""
@@ -273,164 +515,6 @@ class BlockingStore:
     ) -> dict[str, int]:
         """Change the given limits for the whole cluster, and return all limits by name."""
 
-class BlockingLease:
-    """A lease. Keys that are put with it are deleted when it expires or is revoked."""
-    @property
-    def id(self) -> int: ...
-    @property
-    def ttl_s(self) -> float: ...
-    @property
-    def revoked(self) -> bool: ...
-    @property
-    def valid(self) -> bool:
-        """Whether the lease certainly has not expired."""
-    def grant(self) -> None:
-        """Create the lease. After an error there is at most an empty lease, which expires."""
-    def renew(self, *, timeout_s: float | None = None) -> bool:
-        """Restart the time to live. Returns False if the lease has expired or was revoked."""
-    def wait_lost(self) -> None:
-        """Wait until `valid` is False."""
-    def wait_ended(self) -> None:
-        """Wait until the lease is revoked here, or a renewal finds that it has expired."""
-    def revoke(self, *, wait: bool = True) -> None:
-        """Stop renewing, and delete the lease and its keys."""
-    def __enter__(self) -> Self: ...
-    def __exit__(self, *error: Any) -> None: ...
-
-class BlockingWatch(Generic[_T]):
-    """An endless iterator over changes, in revision order, with no gaps and no duplicates."""
-    @property
-    def revision(self) -> int | None:
-        """The last revision that is completely delivered, or None before the watch has started."""
-    def __enter__(self) -> Self: ...
-    def __exit__(self, *error: Any) -> None: ...
-    def __iter__(self) -> Self: ...
-    def __next__(self) -> _T: ...
-
-class BlockingCounter:
-    """A replicated signed 64-bit integer that starts at 0: `node.counter(name)`."""
-    @property
-    def name(self) -> str: ...
-    @property
-    def prefix(self) -> bytes: ...
-    def get(self, *, local: bool = False) -> int:
-        """Return the value. With `local`, it may be stale."""
-    def add(self, amount: int = 1) -> int:
-        """Add `amount`, and return the new value. The replicas add, so callers never conflict."""
-    def set(self, value: int) -> None:
-        """Replace the value."""
-    def cas(self, expected: int, value: int) -> bool:
-        """Replace the value if it equals `expected`, and return whether it did."""
-    def watch(self, *, since: int | None = None) -> BlockingWatch[Change]:
-        """Return an iterator over the changes after revision `since`; by default from now on."""
-
-class BlockingHold:
-    """One acquisition of a lock, a permit or a leadership."""
-    @property
-    def token(self) -> int: ...
-    @property
-    def guard(self) -> Compare: ...
-    @property
-    def valid(self) -> bool:
-        """Whether the hold certainly has not expired. A pause can outdate the answer at once."""
-    def wait_lost(self) -> None:
-        """Wait until `valid` is False."""
-    def release(self) -> None:
-        """End the hold. This raises no error; during an outage it continues in the background."""
-
-class BlockingLock:
-    """A fair lock with fencing tokens: `node.lock(name)`. It is not reentrant."""
-    @property
-    def name(self) -> str: ...
-    @property
-    def prefix(self) -> bytes: ...
-    def acquire(self) -> BlockingHold:
-        """Wait for the lock, and return the hold, which the caller must release."""
-    def __enter__(self) -> BlockingHold: ...
-    def __exit__(self, kind: Any, error: BaseException | None, traceback: Any) -> None: ...
-
-class BlockingReadWriteLock:
-    """A lock for many readers or one writer: `node.rwlock(name)`."""
-    def read(self) -> BlockingLock:
-        """Return the shared lock, which waits only for earlier writers."""
-    def write(self) -> BlockingLock:
-        """Return the exclusive lock, which waits for all earlier readers and writers."""
-
-class BlockingSemaphore(BlockingLock):
-    """A lock with up to `permits` holders: `node.semaphore(name, permits)`."""
-
-class BlockingElection:
-    """An election of one leader among any number of processes: `node.election(name)`."""
-    @property
-    def name(self) -> str: ...
-    @property
-    def prefix(self) -> bytes: ...
-    def lead(self, value: Any = None, *, timeout_s: float | None = None) -> BlockingLock:
-        """Return a lock whose holder is the leader, and announces `value`, such as its address."""
-    def leader(self) -> Leader | None:
-        """Return the current leader, or None if there is no candidate."""
-    def watch(self) -> Iterator[Leader | None]:
-        """Yield the current leader or None, and again at each change. It may skip short terms."""
-
-class BlockingRegistry:
-    """The live instances of a service: `node.registry(name)`."""
-    def register(
-        self, instance: str, value: Any = None, *, ttl_s: float = 10
-    ) -> BlockingRegistration:
-        """Return a context manager that lists `instance` with `value`, such as its address."""
-    def instances(self, *, local: bool = False) -> dict[str, Any]:
-        """Return the values by instance. With `local`, they may be stale."""
-    def snapshot(self, *, local: bool = False) -> Snapshot:
-        """Return the values by instance, and the revision from which to watch them."""
-    def watch(self, *, since: int | None = None) -> BlockingWatch[Change]:
-        """Return an iterator over arrivals and departures after revision `since`, or from now."""
-
-class BlockingRegistration:
-    """An entry in a registry, which `with` adds and removes."""
-    def __enter__(self) -> Self: ...
-    def __exit__(self, *error: Any) -> None: ...
-
-class BlockingQueue:
-    """A work queue that delivers each job at least once, oldest first: `node.queue(name)`."""
-    @property
-    def name(self) -> str: ...
-    @property
-    def prefix(self) -> bytes: ...
-    def put(self, value: Any) -> int:
-        """Add a job, and return its id. After an `IndefiniteError` it may have been added."""
-    def dead_letters(self) -> BlockingQueue:
-        """Return the queue `NAME.dead`, without a type, which holds the jobs that were given up."""
-    def size(self) -> int:
-        """Return the number of unacknowledged jobs, including those in progress."""
-    def take(self, *, ttl_s: float = 30, timeout_s: float | None = None) -> BlockingDelivery:
-        """Return a context manager that waits for a job, and gives it as an `AsyncJob`."""
-
-class BlockingDelivery:
-    """The context manager that `AsyncQueue.take` returns."""
-    def __enter__(self) -> BlockingJob: ...
-    def __exit__(self, kind: Any, error: BaseException | None, traceback: Any) -> None: ...
-
-class BlockingJob:
-    """One delivery of a job."""
-    @property
-    def id(self) -> int: ...
-    @property
-    def deliveries(self) -> int: ...
-    @property
-    def token(self) -> int: ...
-    @property
-    def guard(self) -> Compare: ...
-    @property
-    def value(self) -> Any:
-        """What was put. Raises `Undecodable` if it does not fit the queue's `type`."""
-    @property
-    def raw(self) -> Any:
-        """The value as a queue without a `type` reads it, or its bytes if that fails too."""
-    def dead_letter(self) -> None:
-        """Move the job, unchanged, to the queue's `dead_letters`. Raises as `ack` does."""
-    def ack(self, *operations: Operation) -> None:
-        """Remove the job now, atomically with the store's `operations`."""
-
 class BlockingTopic:
     """A log of records in partitions: `node.topic(name, partitions=)`."""
     @property
@@ -456,99 +540,15 @@ class BlockingTopic:
     def delete_group(self, group: str) -> None:
         """Forget the offsets of `group`. It no longer holds back `trim`, or it starts over."""
 
-class BlockingProducer:
-    """Appends records to a topic, in order and without duplicates. Use it in `with`."""
+class BlockingWatch(Generic[_T]):
+    """An endless iterator over changes, in revision order, with no gaps and no duplicates."""
     @property
-    def sequence(self) -> int: ...
-    def __enter__(self) -> Self: ...
-    def __exit__(self, *error: Any) -> None: ...
-    def send(self, value: Any, *, key: Any = None, sequence: int | None = None) -> None:
-        """Append a record. Records with equal keys go to one partition; others take turns."""
-    def send_all(self, records: Iterable[tuple[Any, Any]], *, sequence: int | None = None) -> None:
-        """Append up to 3,000 (key, value) pairs atomically, as one `send`."""
-
-class BlockingConsumer:
-    """A member of a consumer group. Use it in `with`, and iterate over it to get batches."""
-    @property
-    def partitions(self) -> list[int]: ...
+    def revision(self) -> int | None:
+        """The last revision that is completely delivered, or None before the watch has started."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: Any) -> None: ...
     def __iter__(self) -> Self: ...
-    def __next__(self) -> BlockingBatch: ...
-    def poll(self, *, timeout_s: float = 0) -> BlockingBatch | None:
-        """Return the next batch, or None if there is none within `timeout_s` seconds."""
-
-class BlockingBatch:
-    """Consecutive records of one partition, and the output to commit with them."""
-    @property
-    def records(self) -> list[Record]: ...
-    @property
-    def skipped(self) -> int: ...
-    def send(self, topic: BlockingTopic, value: Any, *, key: Any = None) -> None:
-        """Append a record to `topic` when the batch commits."""
-    def put(self, target: BlockingDict, key: Any, value: Any) -> None:
-        """Set `key` in the dict `target` when the batch commits."""
-    def commit(self, *operations: Operation) -> bool:
-        """Atomically advance the group's offset, and write the output and the store's `operations`."""
-
-class BlockingSequence:
-    """Unique integers from 1, with possible gaps: `node.sequence(name, cache=)`."""
-    @property
-    def name(self) -> str: ...
-    @property
-    def prefix(self) -> bytes: ...
-    def next(self) -> int:
-        """Return the next value. After an error, call it again: at worst, values are skipped."""
-
-class BlockingCron:
-    """A job that one of several processes runs on a schedule: `node.cron(name, schedule)`."""
-    @property
-    def name(self) -> str: ...
-    @property
-    def prefix(self) -> bytes: ...
-    def upcoming(self, count: int = 1) -> list[datetime]:
-        """Return the next `count` scheduled times, in the job's time zone."""
-    def last(self) -> Run | None:
-        """Return the latest run, or None if there has been none."""
-    def run(self, job: Job, *, idempotent: bool = False, lookup: Job | None = None) -> None:
-        """Call `job(run)` at the scheduled times while this process leads, until cancelled."""
-    def running(
-        self, job: Job, *, idempotent: bool = False, lookup: Job | None = None
-    ) -> AbstractContextManager[None]:
-        """Return a context manager that does what `run` does, in the background."""
-
-class BlockingRateLimit:
-    """One client's share of a rate limit: `node.rate_limit(name, capacity)`."""
-    @property
-    def name(self) -> str: ...
-    @property
-    def prefix(self) -> bytes: ...
-    @property
-    def rate(self) -> float:
-        """The permits per second that this client may use now; 0 while its lease is in doubt."""
-    def want(self, rate: float) -> None:
-        """Ask for `rate` permits per second, from the next refresh on."""
-    def acquire(self, permits: float = 1, *, timeout_s: float | None = None) -> None:
-        """Wait until `rate` allows `permits` more. Raises `NotAcquired` after `timeout_s`."""
-    def __enter__(self) -> Self: ...
-    def __exit__(self, *error: Any) -> None: ...
-
-class BlockingSaga:
-    """Steps that all complete or are all compensated, despite crashes: `node.saga(name, steps)`."""
-    @property
-    def name(self) -> str: ...
-    @property
-    def prefix(self) -> bytes: ...
-    def run(self, id: str, input: Any = None) -> Outcome:
-        """Execute the saga under the unique `id`, and return its outcome."""
-    def recovering(self) -> AbstractContextManager[None]:
-        """Return a context manager that resumes, in the background, what other processes left."""
-    def pending(self) -> list[str]:
-        """Return the ids of the unfinished executions."""
-    def outcome(self, id: str) -> Outcome | None:
-        """Return the outcome of `id`, or None if it is unfinished or unknown."""
-    def forget(self, id: str) -> bool:
-        """Delete the outcome of `id`, which can then run again. Return whether there was one."""
+    def __next__(self) -> _T: ...
 
 def embed(
     name: str | None = None,

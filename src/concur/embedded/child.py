@@ -16,22 +16,26 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NoReturn
 
+import msgspec
+
 from concur._internal.event_loop import run_loop
 from concur._internal.loggers import get_logger, log_to_stderr
+from concur._internal.text import toml_text
 from concur.embedded import control
 from concur.embedded.machine import Embedded
 from concur.embedded.objects.execution import CodeMismatch, MissingCode
 from concur.embedded.objects.shipping import load_classes
 from concur.embedded.objects.worker import note_program_state
-from concur.embedded.settings import save_config
-from concur.errors import ConcurError
+from concur.errors import BadInput, ConcurError
 from concur.serve.backup.capture import write_backup
 from concur.serve.backup.seed import move_into_storage
+from concur.serve.config import DERIVED_FIELDS, NodeConfig
 from concur.serve.lifecycle.remedies import WrongCluster
 from concur.serve.members.book import State
 from concur.serve.ops.readiness import Readiness
 from concur.serve.ops.switching import switch
 from concur.serve.server import Server
+from concur.serve.storage.disk import Disk, replace
 from concur.serve.system.fd_limits import raise_files_max
 from concur.serve.system.process import EXIT_FAILED, serve
 
@@ -42,6 +46,9 @@ PARENT_CHECK_S = 0.1
 STALL_S = 5.0
 NOTICE_S = 1.0
 PACKAGE = str(Path(__file__).parents[1])
+
+CONFIG = "node.toml"
+HEADER = "# Written by concur.embed at each start, for the command line. Edits have no effect.\n"
 
 
 class Operations:
@@ -138,6 +145,20 @@ async def report_progress(server: Server, writer: asyncio.StreamWriter) -> None:
             if line not in before:
                 control.send(writer, control.Notice(line))
         await asyncio.sleep(NOTICE_S)
+
+
+def save_config(config: NodeConfig) -> None:
+    """Write `config` into the node's directory, unless a file of the user's has that name."""
+    path = Path(config.base) / CONFIG
+    plain = {k: v for k, v in msgspec.to_builtins(config).items() if k not in DERIVED_FIELDS}
+    plain["listen"] = {k: v for k, v in plain["listen"].items() if v}
+    try:
+        text = HEADER + toml_text({k: v for k, v in plain.items() if v not in (None, {})})
+        before = path.read_text(errors="replace") if path.exists() else HEADER
+        if before.startswith(HEADER) and before != text:
+            replace(Disk(path.parent), CONFIG, text.encode())
+    except (OSError, BadInput) as error:
+        log.warning("cannot write %s: %s", path, getattr(error, "strerror", error))
 
 
 async def answer_calls(

@@ -52,9 +52,6 @@ class Connection(Protocol):
         program's own replica.
         """
 
-    def leader(self) -> str | None:
-        """Return the name of the leader as last heard. It is a hint, for notices only."""
-
     def time(self) -> float:
         """Return the wall-clock time in seconds. Measure durations with the loop's `time`."""
 

@@ -2,12 +2,29 @@
 
 import os
 from collections.abc import Mapping, Sequence
+from importlib.util import find_spec
+from typing import Any
 
-from concur.base import Protocol
+import msgspec
+
+from concur._internal.extras import install_extra
+from concur.base import Protocol, import_name
 from concur.embedded.cluster import AsyncConnectedNode, AsyncEmbeddedNode
-from concur.embedded.settings import node_config
-from concur.protocols import as_protocol
+from concur.embedded.machine import Embedded
+from concur.errors import BadInput
+from concur.protocols import as_protocol, split_settings
+from concur.serve.config import NodeConfig, check, runs_on_tcp
+from concur.serve.lifecycle.preflight import check_etcd
+from concur.serve.local import explicit_parameters, free_ports
 from concur.serve.members.description import TlsFiles, Where
+
+SINGLE_NODE = "local"
+"""The name of a node that is started without `nodes`."""
+
+DEFAULTS: dict[str, Any] = {"retry_s": 0.25, "snapshot_every": 20_000, "acknowledge_first": True}
+"""Parameters for protocols that are given by name. Election timeouts keep the protocol's defaults,
+which tolerate a host that the application keeps busy.
+"""
 
 
 def embed(
@@ -91,10 +108,42 @@ def embed(
     ...     async with concur.aio.embed(directory="data") as node:
     ...         await node.counter("starts").add()
     """
-    config = node_config(
-        name, nodes, directory=directory, protocol=protocol, join=join, cluster=cluster,
-        listen=listen, admin=admin, etcd=etcd, tls=tls, insecure=insecure,
-    )  # fmt: skip
+    if not isinstance(directory, str | os.PathLike) or not os.fspath(directory):
+        raise BadInput(f"directory={directory!r}, expected the path of this node's own directory")
+    ephemeral = nodes is None
+    if nodes is None:
+        if join is not None:
+            raise BadInput("join= needs this node's name and address: embed(name, {name: address})")
+        name = SINGLE_NODE if name is None else name
+        nodes = {name: f"127.0.0.1:{free_ports(1)[0]}"}
+    if not isinstance(nodes, Mapping):
+        raise BadInput(f"nodes={nodes!r}, expected a dict such as {{'a': '127.0.0.1:7101'}}")
+    if name not in nodes:
+        raise BadInput(f"name={name!r}, expected one of the nodes: {', '.join(map(str, nodes))}")
+    if tls is not None and (not isinstance(tls, tuple | list) or len(tls) != 3):
+        raise BadInput(f"tls={tls!r}, expected the paths (certificate, key, authority)")
+    if admin and not (find_spec("h11") and find_spec("prometheus_client")):
+        raise BadInput(f"admin= needs the serve extra; run: {install_extra('serve')}")
+    files = [os.path.abspath(path) for path in tls] if tls else ["", "", ""]
+    chosen = _with_defaults(protocol)
+    fields = {
+        "cluster": cluster, "node": name, "nodes": dict(nodes), "protocol": import_name(chosen),
+        "parameters": explicit_parameters(chosen, ()), "machine": Embedded.name,
+        "directory": "storage", "base": os.path.abspath(os.path.expanduser(directory)),
+        "bootstrap": join is None, "join": [join] if isinstance(join, str) else join or [],
+        "listen": {"peers": listen, "admin": admin, "etcd": etcd}, "ephemeral": ephemeral,
+        "security": dict(zip(("certificate", "key", "authority"), files, strict=True))
+        | {"insecure": insecure},
+    }  # fmt: skip
+    try:
+        config = msgspec.convert(fields, NodeConfig)
+    except msgspec.ValidationError as error:
+        problem, _, where = str(error).partition(" - at ")
+        raise BadInput(f"embed: {where.rpartition('$.')[2].strip('`')}: {problem}") from None
+    check(config, "embed")
+    _check_protocol(config.make_protocol())
+    if etcd:
+        check_etcd(chosen, Embedded(), "etcd=")
     return AsyncEmbeddedNode(
         config, objects, linger_s, timeout_s=timeout_s, start_timeout_s=start_timeout_s, wait=wait
     )
@@ -150,3 +199,31 @@ def connect(
         nodes, known, tls, name,
         objects=objects, timeout_s=timeout_s, start_timeout_s=start_timeout_s, wait=wait,
     )  # fmt: skip
+
+
+def _check_protocol(protocol: Protocol) -> None:
+    """Raise BadInput unless `protocol` gives the guarantees that locks and transactions need."""
+    protocol.require_served(Embedded.name)
+    tags = protocol.tags
+    if not tags.runs_machine or tags.ordering == "none" or tags.consistency != "linearizable":
+        raise BadInput(
+            f"protocol {protocol.label}: not a linearizable replicated log, expected one such as "
+            "raft, multi-paxos or epaxos"
+        )
+    if protocol.moves_members:
+        raise BadInput("survive: an embedded node reads its own replica, so it must stay a voter")
+
+
+def _with_defaults(given: Protocol | type[Protocol] | str) -> Protocol:
+    protocol = as_protocol(given)
+    for role in protocol.for_cluster(()).roles():
+        if role.is_end_host and not role.beside:
+            raise BadInput(
+                f"protocol {protocol.label}: its {role.name} needs a process of its own, but every "
+                "embedded node is a replica; use concur serve, or a protocol such as raft"
+            )
+    runs_on_tcp(protocol.for_cluster(split_settings(given)[1] if isinstance(given, str) else ()))
+    if isinstance(given, Protocol):
+        return protocol
+    known, explicit = type(protocol).parameters, explicit_parameters(protocol, ())
+    return protocol.set_params(**{k: v for k, v in DEFAULTS.items() if k in known} | explicit)

@@ -1,6 +1,6 @@
 """`AsyncStore`: the etcd-like client of the coordination machine, on which the recipes stand."""
 
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar
 
 from msgspec.structs import asdict, replace
@@ -150,10 +150,7 @@ class AsyncStore:
 
     async def _range(self, request: c.Range, local: bool, timeout_s: float | None) -> Page:
         read = self._connection.read_local if local else self._connection.read
-        try:
-            page: Page = _result(request, await read(request, timeout_s=timeout_s))
-        except CommandRefused as error:
-            raise _specific(error) from None
+        page: Page = _result(request, await _answer(read(request, timeout_s=timeout_s)))
         return page
 
     async def put(
@@ -199,10 +196,7 @@ class AsyncStore:
         """
         txn = c.checked(c.Txn(tuple(compares), tuple(then), tuple(otherwise)))
         submit = self._connection.read if c.read_only(txn) else self._connection.propose
-        try:
-            result: TxnResult = _result(txn, await submit(txn, timeout_s=timeout_s))
-        except CommandRefused as error:
-            raise _specific(error) from None
+        result: TxnResult = _result(txn, await _answer(submit(txn, timeout_s=timeout_s)))
         return result
 
     def lease(self, ttl_s: float, *, keep_alive: bool = True) -> AsyncLease:
@@ -271,10 +265,7 @@ class AsyncStore:
     async def compact(self, revision: int) -> None:
         """Discard the history before `revision`. Raises `Compacted` if that was already done."""
         whole("revision", revision, 1, INT_MAX)
-        try:
-            await self._connection.propose(c.Compact(revision))
-        except CommandRefused as error:
-            raise _specific(error) from None
+        await _answer(self._connection.propose(c.Compact(revision)))
 
     async def configure(
         self, *, history_revisions: int = 0, history_bytes: int = 0, store_bytes: int = 0
@@ -327,8 +318,12 @@ def _key_or_prefix(key: Data | None, prefix: Data | None) -> tuple[bytes, bytes]
     return _key_range(None, None, prefix) if key is None else (as_bytes(key), b"")
 
 
-def _specific(error: CommandRefused) -> Exception:
-    return Compacted(c.COMPACTED) if error.error.message == c.COMPACTED else error
+async def _answer(request: Awaitable[Any]) -> Any:
+    """Return the result of `request`. Raises `Compacted` if it was refused for that reason."""
+    try:
+        return await request
+    except CommandRefused as error:
+        raise (Compacted(c.COMPACTED) if error.error.message == c.COMPACTED else error) from None
 
 
 def _result(operation: c.Operation, raw: Any) -> Any:

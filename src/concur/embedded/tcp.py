@@ -111,9 +111,6 @@ class TcpConnection:
         views = await asyncio.gather(*map(client.local.probe, replicas))
         return {name: view for name, view in zip(replicas, views, strict=True) if view is not None}
 
-    def leader(self) -> str | None:
-        return None if self.client is None else self.client.leader
-
     def time(self) -> float:
         return time.time()
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from concur.embedded.connection import Connection
+from concur.embedded.errors import cause_of
 from concur.embedded.objects import stored
 from concur.embedded.objects.execution import OK, PENDING, ObjectCall, ObjectQuery, ObjectUpgrade
 from concur.embedded.objects.requests import (
@@ -116,8 +117,7 @@ class Caller:
         is_open = pending.sent and self._mode == "command"
         if is_open or error is None:
             kind = IndefiniteError if is_open else DefiniteError
-            why = str(error or f"no answer within {pending.timeout_s:g} s")
-            why = why.partition("; the operation ")[0]
+            why = cause_of(error) if error else f"no answer within {pending.timeout_s:g} s"
             error = self._connection.explained(kind(why))
         pending.future.set_exception(error)
 

@@ -4,6 +4,7 @@ import builtins
 import weakref
 from collections import ChainMap, OrderedDict, deque
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from concur._codec.leaves import LEAVES, Unfit
@@ -61,11 +62,8 @@ class Objects:
         DefiniteError if a new object awaits the announcements of other `members`; call it again.
         """
         if replica is not None:
-            await self._offer(
-                lambda releases: self._connection.propose(
-                    execution.ObjectAnnounce(replica, releases, tuple(members))
-                )
-            )
+            announce = partial(execution.ObjectAnnounce, replica, members=tuple(members))
+            await self._offer(lambda own: self._connection.propose(announce(own)))
 
     async def check(self, replica: str) -> None:
         """Raise CodeMismatch if `replica`, which has yet to join, could not run an object."""

@@ -77,10 +77,8 @@ def evaluate(
     steps: list[bytes] = []
     outcomes: list[Result] = []
     code, size, spoiled = executor.code(instance.release), 0, False
-    before, (instance, lost) = (
-        instance,
-        layout.adapted(instance, code, job.is_mixed, executor.checked),
-    )
+    before = instance
+    instance, lost = layout.adapted(before, code, job.is_mixed, executor.checked)
     recorded = before.fields.get(layout.FIELD)
     if not job.read_only and instance.fields[layout.FIELD] != recorded:
         base = Instance(before.release) if recorded is None else before

@@ -15,6 +15,7 @@ import re
 import sys
 import traceback
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from copy import copy
 from pathlib import PurePath
 from typing import Annotated, Any
@@ -514,10 +515,8 @@ def encode_error(error: BaseException, code: Code | None, extended: bool = False
     attributes = [("__traceback__", _user_frames(error))]
     if code is not None and not isinstance(error, Unfit):
         for name, value in {**vars(error), "args": error.args}.items():
-            try:
+            with suppress(Unfit):
                 attributes.append((name, Schema.like(code.schema, extended=extended).freeze(value)))
-            except Unfit:
-                continue
     data = stored.encode((names, message, tuple(attributes)))
     return data if len(data) <= VALUE_BYTES_MAX else stored.encode((names, message, ()))
 

@@ -2,13 +2,10 @@
 
 from typing import TYPE_CHECKING, ClassVar
 
-from concur.embedded.store import as_bytes
-from concur.errors import BadInput
+from concur.embedded.recipes.support import segment
 
 if TYPE_CHECKING:
     from concur.embedded.handle import AsyncNode
-
-NAME_LENGTH_MAX = 256
 
 
 class Recipe:
@@ -24,14 +21,9 @@ class Recipe:
     kind: ClassVar[str]
 
     def __init__(self, node: "AsyncNode", name: str) -> None:
-        if not isinstance(name, str) or not 0 < len(name) <= NAME_LENGTH_MAX:
-            raise BadInput(
-                f"{self.kind} name: {name!r:.60}, expected 1 to {NAME_LENGTH_MAX} characters"
-            )
         self.name = name
         self._node, self._store = node, node.store
-        escaped = name.replace("%", "%25").replace("/", "%2F")  # "a" must not contain "a/b"
-        self.prefix = as_bytes(f"concur/{self.kind}/{escaped}/")
+        self.prefix = b"concur/%b/%b/" % (self.kind.encode(), segment(f"{self.kind} name", name))
 
     def __repr__(self) -> str:
         return f"{self.kind} {self.name!r}"

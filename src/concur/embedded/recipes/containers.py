@@ -140,14 +140,10 @@ class AsyncDict(_Keyed):
             return await self.update({key: value}, guard=guard)
         stored, written = self.prefix + codec.encode_key(key), self._written(value)
         propose = self._node.connection.propose
-        revision: int
         if written.keeps_fields:
-            revision, _, _ = await typed.write(
-                self._store, {stored: written}, lambda w: propose(*w)
-            )
-        else:
-            revision = await propose(Put(stored, written.data))
-        return revision
+            result = await typed.write(self._store, {stored: written}, lambda w: propose(*w))
+            return int(result[0])
+        return int(await propose(Put(stored, written.data)))
 
     async def update(self, entries: Mapping[Any, Any], *, guard: Compare | None = None) -> int:
         """Put up to 128 `entries` in one revision, and return it. `guard` is as for `put`."""

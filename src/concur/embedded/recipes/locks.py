@@ -13,7 +13,7 @@ This is the recipe of Hunt et al., "ZooKeeper", USENIX ATC 2010, section 2.4.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -21,7 +21,8 @@ from concur._codec import codec
 from concur.embedded.errors import Compacted, NotAcquired, cause_of
 from concur.embedded.leases import AsyncLease, LossGuard, check_ttl
 from concur.embedded.recipes.base import Recipe
-from concur.embedded.store import Item, Page
+from concur.embedded.recipes.support import until_first
+from concur.embedded.store import Page
 from concur.errors import BadInput, ClusterReplaced, DefiniteError, IndefiniteError, between, whole
 from concur.machines.coordination import Compare, Put, Range, prefix_end
 
@@ -153,8 +154,7 @@ class AsyncLock(Recipe):
     async def _wait(self, hold: AsyncHold, ahead: Page) -> bool:
         """Wait for the turn of `hold`. Return False if its key has expired."""
         while self._must_wait(ahead):
-            with suppress(Compacted):
-                await _until_first(self._wait_for_change(ahead), hold.wait_lost())
+            await until_first(self._wait_for_change(ahead), hold.wait_lost())
             if not hold.valid and not await hold._lease.renew():  # raises during a long outage
                 return False
             result = await self._store.txn([hold.guard], [self._ahead(hold.token)])
@@ -284,15 +284,13 @@ class AsyncElection(Recipe):
 
     async def leader(self) -> Leader | None:
         """Return the current leader, or None if there is no candidate."""
-        page = await self._first()
-        return _leader(page.items[0]) if page.items else None
+        return (await self._first())[0]
 
     async def watch(self) -> AsyncIterator[Leader | None]:
         """Yield the current leader or None, and again at each change. It may skip short terms."""
         last_token = -1
         while True:
-            page = await self._first()
-            leader = _leader(page.items[0]) if page.items else None
+            leader, page = await self._first()
             if (token := leader.token if leader else 0) != last_token:
                 last_token = token
                 yield leader
@@ -303,20 +301,7 @@ class AsyncElection(Recipe):
                     else self._store.watch(prefix=self.prefix, since=page.revision)
                 )
 
-    async def _first(self) -> Page:
-        return await self._store.range(prefix=self.prefix, sort="create", limit=1)
-
-
-async def _until_first(*waits: Coroutine[Any, Any, None]) -> None:
-    """Run `waits` until one of them returns or raises."""
-    tasks = [asyncio.create_task(wait) for wait in waits]
-    try:
-        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        next(task for task in tasks if task.done()).result()
-    finally:
-        for task in tasks:
-            task.cancel()
-
-
-def _leader(item: Item) -> Leader:
-    return Leader(codec.decode(item.value), item.create_revision)
+    async def _first(self) -> tuple[Leader | None, Page]:
+        page = await self._store.range(prefix=self.prefix, sort="create", limit=1)
+        leaders = (Leader(codec.decode(item.value), item.create_revision) for item in page.items)
+        return next(leaders, None), page

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
 from concur.embedded.recipes.base import Recipe
+from concur.embedded.recipes.support import unchanged
 from concur.errors import whole
 from concur.machines.coordination import Add, Compare, Put, Txn
 
@@ -90,6 +91,5 @@ class AsyncSequence(Recipe):
         """Put the counter ahead of `revision`, unless another node has raised it."""
         enough = revision + LEAD // 2
         while (item := await self._store.get(self.prefix)) and int(item.value) < enough:
-            is_unchanged = Compare(self.prefix, "mod", "==", item.mod_revision)
             raised = Put(self.prefix, b"%d" % (revision + LEAD))
-            await self._store.txn([is_unchanged], [raised])
+            await self._store.txn([unchanged(item)], [raised])

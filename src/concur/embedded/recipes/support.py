@@ -8,7 +8,6 @@ from typing import Any
 from concur._internal.loggers import get_logger
 from concur.embedded.background import Background
 from concur.embedded.errors import Compacted
-from concur.embedded.recipes.base import NAME_LENGTH_MAX
 from concur.embedded.store import Item, as_bytes
 from concur.embedded.watch import AsyncWatch
 from concur.errors import BadInput
@@ -16,6 +15,8 @@ from concur.machines.coordination import Compare, Range, Txn, prefix_end
 from concur.machines.coordination.commands import Operation
 
 log = get_logger("concur.recipes")
+
+NAME_LENGTH_MAX = 256
 
 WRITES_MAX = 3000
 """The most records and other writes in one transaction."""
@@ -66,11 +67,16 @@ def check_callable(what: str, function: Any) -> None:
 
 async def any_change(*watches: AsyncWatch[Any]) -> None:
     """Wait until one of `watches` has an event, or may have missed one."""
-    tasks = [asyncio.create_task(watch.__anext__()) for watch in watches]
+    await until_first(*(watch.__anext__() for watch in watches))
+
+
+async def until_first(*waits: Coroutine[Any, Any, Any]) -> None:
+    """Run `waits` until one of them ends. Raises its error, unless that is `Compacted`."""
+    tasks = [asyncio.create_task(wait) for wait in waits]
     try:
-        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         with suppress(Compacted):
-            done.pop().result()
+            next(task for task in tasks if task.done()).result()
     finally:
         for task in tasks:
             task.cancel()

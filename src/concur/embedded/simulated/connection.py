@@ -90,12 +90,8 @@ class SimulatedConnection:
 
     def explained(self, error: ConcurError) -> ConcurError:
         is_definite = isinstance(error, DefiniteError)
-        return type(error)(
-            f"{error}; {'nothing was changed' if is_definite else 'it may have happened'}"
-        )
-
-    def leader(self) -> str | None:
-        return self._world.leader or None
+        effect = "nothing was changed" if is_definite else "it may have happened"
+        return type(error)(f"{error}; {effect}")
 
     def time(self) -> float:
         return EPOCH_S + self.loop.time() + self._world.hosts[self._client].offset_ns / 1e9
@@ -161,9 +157,9 @@ class SimulatedConnection:
         if call.future.done():
             return
         if call.sent and type(outcome) is Indefinite and not self._machine.read_only(call.command):
-            call.future.set_exception(IndefiniteError(f"{outcome.error}; it may have happened"))
+            call.future.set_exception(self.explained(IndefiniteError(outcome.error)))
         else:
-            call.future.set_exception(DefiniteError(f"{outcome.error}; nothing was changed"))
+            call.future.set_exception(self.explained(DefiniteError(outcome.error)))
 
 
 def _checked(result: Any) -> Any:

@@ -242,8 +242,8 @@ class _Run:
         self._unfinished = dict.fromkeys(self.clients[:-1])
         self._reads = Reads(world, self.recording)
         self._loops: list[VirtualLoop] = []
-        self._processes: dict[str, tuple[VirtualLoop, SimulatedConnection]] = {}
-        world.completions = lambda client, *rest: self._processes[client][1].on_complete(*rest)
+        self._processes: dict[str, SimulatedConnection] = {}
+        world.completions = lambda client, *rest: self._processes[client].on_complete(*rest)
         world.on_client = self._on_host
 
     def execute(self, faults: Schedule) -> None:
@@ -269,7 +269,7 @@ class _Run:
         loop = VirtualLoop(self.world, self.world.hosts[client])
         connection = SimulatedConnection(self.world, client, loop, self.recording, self._reads)
         self._loops.append(loop)
-        self._processes[client] = loop, connection
+        self._processes[client] = connection
         if client == self.clients[-1]:
             self._reads.evaluate_on(connection)
             loop.create_task(expire_leases(connection, lambda: True))
@@ -295,7 +295,7 @@ class _Run:
             self._finish(client)
 
     def _finish(self, client: str) -> None:
-        self._processes[client][0].stopped = True
+        self._processes[client].loop.stopped = True
         self._unfinished.pop(client, None)
         if not self._unfinished:
             self.world.halt()
@@ -303,24 +303,21 @@ class _Run:
     def kill(self, client: str, restart: bool) -> None:
         """End the process on `client`. With `restart`, start it again after `RESTART_S`."""
         if restart:
-            self.world.at(self.world.now + round(RESTART_S * SECOND), self._restart, client)
+            self.world.at(self.world.now + round(RESTART_S * SECOND), self.world.restart, client)
         else:
             self._finish(client)
         self.world.crash(client)
-
-    def _restart(self, client: str) -> None:
-        self.world.restart(client)
 
     def _on_host(self, host: str, up: bool) -> None:
         if host not in self._processes:
             self._reads.on_crash(host)
         elif not up:
-            self._processes[host][0].stopped = True
+            self._processes[host].loop.stopped = True
         elif host in self._unfinished or host == self.clients[-1]:
             self._start(host)
 
     def _stuck(self) -> ProgramStuck:
-        loops = {client: self._processes[client][0] for client in self._unfinished}
+        loops = {client: self._processes[client].loop for client in self._unfinished}
         idle = all(loop.idle for loop in loops.values())
         lines = [
             "deadlock: every task waits, and nothing is left that could wake one"
