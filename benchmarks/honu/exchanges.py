@@ -27,7 +27,9 @@ from concur.parts.engine import walk
 from concur.protocols.honu import Honu
 from concur.protocols.honu.anti_entropy import AntiEntropy
 from concur.protocols.honu.pulls import PAUSE_NS
-from concur.protocols.honu.records import Records, Settings, configure, qualify
+from concur.protocols.honu.records import Records, configure
+from concur.protocols.honu.settings import Settings
+from concur.protocols.honu.versions import qualify
 
 PROTOCOL = Honu(strategy="uniform", reclaim_address=False)
 CODEC = Codec(PROTOCOL.messages())

@@ -29,7 +29,7 @@ from concur.machines.kv import KeyValue, Put
 from concur.node import SECOND
 from concur.parts.bandits import STRATEGIES
 from concur.protocols.honu import Honu
-from concur.protocols.honu.records import qualify
+from concur.protocols.honu.versions import qualify
 from concur.simulate.networks import network
 from concur.simulate.world import World
 from concur.status import VISIBLE

@@ -40,7 +40,7 @@ def site(switch, open_db):
         options = {"interval_s": 0.05, "peers": [peer.address for peer in peers], **options}
         options |= {"listen": ANY_PORT, "advertise": proxies[name], "durable": True}
         db = open_db(directory or name, name=name, **options)
-        switch.targets[db.address] = db._driver.network.bound
+        switch.targets[db.address] = db._site.driver.network.bound
         db._store.services.callback(switch.targets.pop, db.address)
         return db
 

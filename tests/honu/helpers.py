@@ -11,7 +11,7 @@ import msgspec
 
 from concur.honu.engines import BUILT_IN, Engine
 from concur.parts.engine import MemoryTable
-from concur.protocols.honu.records import current, qualify
+from concur.protocols.honu.versions import current, qualify
 from concur.values import Map
 
 ENGINES = [name for name in BUILT_IN if name != "leveldb" or find_spec("plyvel")]

@@ -8,7 +8,7 @@ from concur import honu
 from concur.errors import BadInput
 from concur.messages import encode
 from concur.parts.engine import walk
-from concur.protocols.honu.records import qualify
+from concur.protocols.honu.versions import qualify
 from tests.honu.helpers import DEADLINE_S
 from tests.honu.sites import ANY_PORT, converge
 from tests.polling import until

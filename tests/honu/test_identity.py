@@ -13,8 +13,9 @@ from concur.honu.replication.network import Network
 from concur.messages import encode
 from concur.protocols.honu.messages import Summary
 from concur.protocols.honu.pull_messages import Pull
-from concur.protocols.honu.records import Settings, State
 from concur.protocols.honu.removals import Removal
+from concur.protocols.honu.settings import Settings
+from concur.protocols.honu.stability import State
 from tests.honu.copies import restore
 from tests.honu.sites import converge, peer
 from tests.polling import until
@@ -95,11 +96,11 @@ def test_a_pull_does_not_go_on_at_a_store_that_was_restored_meanwhile(site, tmp_
     )
     with site("shop", hub) as shop:
         ticket = shop.put("lost", b"1")
-        until(lambda: hub._driver.node.transfers)
+        until(lambda: hub._site.driver.node.transfers)
     restore(tmp_path / "backup", tmp_path / "shop")
     monkeypatch.undo()
     site("shop", hub)
-    until(lambda: not hub._driver.node.transfers)
+    until(lambda: not hub._site.driver.node.transfers)
     with pytest.raises(honu.TicketTimeout):
         hub.get("lost", ticket=ticket, timeout_s=0)
 

@@ -7,7 +7,8 @@ from concur.honu import identity
 from concur.honu.replication.abridge import Abridger
 from concur.protocols.honu.messages import Summary
 from concur.protocols.honu.pull_messages import Pull
-from concur.protocols.honu.records import Settings, State
+from concur.protocols.honu.settings import Settings
+from concur.protocols.honu.stability import State
 from tests.honu.copies import restore
 from tests.honu.sites import converge, peer
 from tests.polling import until
@@ -42,7 +43,7 @@ def test_a_wait_covers_the_writes_that_a_rollback_moves_to_a_new_writer(
         rollback.setattr(identity.host, "consume", lambda name: True)
         a = site("a", b)
     a.put("new", b"1")
-    wait = honu.peers.CatchUp(a._store, a._driver, ())
+    wait = honu.peers.CatchUp(a._store, a._site.driver, ())
     assert not wait.done()
     writer = a._store.settings.writer
     b = site("b")
@@ -89,7 +90,7 @@ def test_a_new_site_also_waits_for_the_members_that_its_seed_names(site):
     with site("b", a) as b:
         converge(a, b)
     c = site("c", a)
-    wait = honu.peers.CatchUp(c._store, c._driver, ())
+    wait = honu.peers.CatchUp(c._store, c._site.driver, ())
     converge(a, c)
     assert not wait.done()
     with pytest.raises(honu.PeerTimeout, match=b.address):

@@ -14,16 +14,9 @@ from concur.honu.log import Log
 from concur.honu.store import Store
 from concur.honu.tail import Damaged
 from concur.parts.engine import MemoryTable
-from concur.protocols.honu.records import (
-    Records,
-    Retention,
-    Settings,
-    configure,
-    get,
-    get_at,
-    history,
-    mark,
-)
+from concur.protocols.honu.history import get_at, history, mark
+from concur.protocols.honu.records import Records, configure, get
+from concur.protocols.honu.settings import Retention, Settings
 from tests.polling import until
 from tests.scale import scaled
 

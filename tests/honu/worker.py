@@ -26,7 +26,7 @@ def write(db, log):
 def main(path, address, *peers):
     options = {"advertise": address, "peers": peers, "maintenance_interval_s": 0.2}
     with honu.open(path, listen="127.0.0.1:0", **options) as db:
-        print(db.replica, db._driver.network.bound, flush=True)
+        print(db.replica, db._site.driver.network.bound, flush=True)
         with open(f"{path}.log", "ab", buffering=0) as log:
             while not select.select([sys.stdin], [], [], 0.004)[0]:
                 write(db, log)

@@ -10,9 +10,10 @@ from msgspec.structs import replace
 
 from concur.protocols.honu import Honu
 from concur.protocols.honu.members import Verdict
-from concur.protocols.honu.records import Records, Revision, current
+from concur.protocols.honu.records import Records
 from concur.protocols.honu.replica import Replica
 from concur.protocols.honu.settings import Settings
+from concur.protocols.honu.versions import Revision, current
 from tests.mutants.base import Mutant
 
 

@@ -194,7 +194,10 @@ CLASSES = {
     "protocols.honu.anti_entropy": "Transfer=.transfers:",
     "protocols.honu.messages": "Probe,Pull,PullReply=.pull_messages:",
     "protocols.honu.pulls": "Flight=.transfers:",
-    "protocols.honu.records": "Cursors=.feed:",
+    "protocols.honu.records": (
+        "Change,Cursors,FeedTruncated=.feed: VersionUnavailable,get_at,history,mark=.history: "
+        "Retention=.settings: State=.stability: KEY_BYTES_MAX,qualify,unqualify=.versions:"
+    ),
     "protocols.hydra": "Quiet=Watermark",
     "protocols.jit_paxos.client": "Statement=Ack Try=FastAttempt",
     "protocols.jit_paxos.replica": "Backup,Primary=Replica",

@@ -9,7 +9,9 @@ from pathlib import Path
 from typing import TypeVar
 
 from concur.parts.engine import Row, Table
-from concur.protocols.honu.records import Records, Settings, Ticket
+from concur.protocols.honu.records import Records
+from concur.protocols.honu.settings import Settings
+from concur.protocols.honu.tickets import Ticket
 
 T = TypeVar("T")
 

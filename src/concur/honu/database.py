@@ -19,7 +19,7 @@ from concur.honu.sharing.channel import Rank
 from concur.honu.sharing.handle import Handle, open_exclusively
 from concur.honu.store import Store
 from concur.honu.watch import TIMEOUT_S_MAX
-from concur.protocols.honu.records import Conflicts, Retention
+from concur.protocols.honu.settings import Conflicts, Retention
 
 if TYPE_CHECKING:
     from concur.honu.replication.driver import Driver
@@ -60,10 +60,6 @@ class Database(Namespace):
             store = Services(store, Wanted(store.path, policies, {}), maintenance, driver)
         self._site = store
         super().__init__(store.store if isinstance(store, Services) else store, policies, "")
-
-    @property
-    def _driver(self) -> "Driver | None":
-        return self._site.driver
 
     @property
     def address(self) -> str:

@@ -11,23 +11,12 @@ from concur.honu.access import Access
 from concur.honu.errors import TicketTimeout
 from concur.honu.policies import Policies, qualified
 from concur.honu.watch import TIMEOUT_S_MAX, Watch
+from concur.protocols.honu.history import get_at, history, mark
 from concur.protocols.honu.incarnations import actor, with_losses
 from concur.protocols.honu.losses import LostWrite, losses
-from concur.protocols.honu.records import (
-    KEY_BYTES_MAX,
-    Records,
-    Revision,
-    Ticket,
-    Version,
-    current,
-    get,
-    get_at,
-    history,
-    items,
-    mark,
-    qualify,
-    resolve,
-)
+from concur.protocols.honu.records import Records, get, items, resolve
+from concur.protocols.honu.tickets import Ticket
+from concur.protocols.honu.versions import KEY_BYTES_MAX, Revision, Version, current, qualify
 
 C = TypeVar("C", bound=crdts.Crdt)
 VersionId: TypeAlias = Version | tuple[int, str]

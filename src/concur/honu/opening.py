@@ -28,7 +28,8 @@ from concur.honu.sharing.guest import Guest
 from concur.honu.store import Store
 from concur.honu.tail import Tail
 from concur.parts.engine import MemoryTable, Table, walk
-from concur.protocols.honu.records import Records, Settings, configure
+from concur.protocols.honu.records import Records, configure
+from concur.protocols.honu.settings import Settings
 
 logger = get_logger("concur.honu")
 

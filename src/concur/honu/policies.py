@@ -8,16 +8,15 @@ from msgspec.structs import replace
 
 from concur import crdts
 from concur.errors import BadInput
-from concur.protocols.honu.records import (
+from concur.protocols.honu.records import Unmerged
+from concur.protocols.honu.settings import (
+    RESOLUTIONS,
     Conflicts,
     Retention,
     Settings,
-    Unmerged,
-    qualify,
-    unqualify,
+    longest_match,
 )
-from concur.protocols.honu.settings import RESOLUTIONS, longest_match
-from concur.protocols.honu.versions import NAME_LENGTH_MAX
+from concur.protocols.honu.versions import NAME_LENGTH_MAX, qualify, unqualify
 
 T = TypeVar("T")
 

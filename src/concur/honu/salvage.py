@@ -37,7 +37,9 @@ from concur.parts.engine import LOST, MemoryTable, Table, walk
 from concur.protocols.honu.batches import Batch
 from concur.protocols.honu.deltas import EDITED, BadDelta, restore
 from concur.protocols.honu.history import Past, archive, archived
-from concur.protocols.honu.records import Records, Settings, State, configure
+from concur.protocols.honu.records import Records, configure
+from concur.protocols.honu.settings import Settings
+from concur.protocols.honu.stability import State
 from concur.protocols.honu.versions import Revision, unpack
 
 _KINDS = b"bcdhjklmpw"

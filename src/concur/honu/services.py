@@ -27,7 +27,8 @@ from concur.honu.peers import (
 from concur.honu.policies import Policies
 from concur.honu.positions import Positions
 from concur.honu.store import Store
-from concur.protocols.honu.records import Records, Ticket
+from concur.protocols.honu.records import Records
+from concur.protocols.honu.tickets import Ticket
 
 if TYPE_CHECKING:
     from concur.honu.replication.driver import Driver

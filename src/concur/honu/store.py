@@ -22,7 +22,8 @@ from concur.honu.pages import Pages
 from concur.honu.tail import Tail, View, released
 from concur.messages import decode
 from concur.parts.engine import Row, Table
-from concur.protocols.honu.records import Records, Settings
+from concur.protocols.honu.records import Records
+from concur.protocols.honu.settings import Settings
 
 if TYPE_CHECKING:
     from concur.honu.engines import Engine

@@ -15,7 +15,8 @@ from concur.honu.store import Store
 from concur.honu.tail import Layer
 from concur.protocols.honu import answers, merge, plans, records
 from concur.protocols.honu.answers import Answer
-from concur.protocols.honu.records import FeedTruncated, Records
+from concur.protocols.honu.feed import FeedTruncated
+from concur.protocols.honu.records import Records
 from tests.lifecycle.honu.simulation import Simulation
 
 FAULTS = {}

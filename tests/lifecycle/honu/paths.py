@@ -9,7 +9,7 @@ from concur.honu import folding, log, opening
 from concur.honu.pages import cache, writer
 from concur.protocols.honu import answers, deltas, edits, reconcile
 from concur.protocols.honu.answers import Answer
-from concur.protocols.honu.records import Settings
+from concur.protocols.honu.settings import Settings
 
 WARNINGS = {
     "and it was restored": "damage: pages restored locally",

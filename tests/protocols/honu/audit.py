@@ -20,9 +20,9 @@ from concur.parts.bandits import STRATEGIES
 from concur.parts.engine import walk
 from concur.properties import Property
 from concur.protocols.honu import Honu
-from concur.protocols.honu.records import Conflicts, Retention, current, qualify
 from concur.protocols.honu.replica import Replica
-from concur.protocols.honu.versions import covers, unpack
+from concur.protocols.honu.settings import Conflicts, Retention
+from concur.protocols.honu.versions import covers, current, qualify, unpack
 
 HEALING = ",".join(KINDS)
 """All faults but the lasting ones, under which the tables need not converge."""

@@ -11,8 +11,9 @@ from concur.honu.replication.compression import Zlib
 from concur.messages import size
 from concur.node import SECOND, seconds
 from concur.protocols.honu import Honu
-from concur.protocols.honu.records import Conflicts, qualify
 from concur.protocols.honu.replica import Replica
+from concur.protocols.honu.settings import Conflicts
+from concur.protocols.honu.versions import qualify
 from tests.protocols.harness import Table
 
 

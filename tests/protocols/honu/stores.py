@@ -3,7 +3,9 @@
 from msgspec.structs import replace
 
 from concur.parts.engine import MemoryTable, walk
-from concur.protocols.honu.records import Records, Settings, configure, current, get, qualify
+from concur.protocols.honu.records import Records, configure, get
+from concur.protocols.honu.settings import Settings
+from concur.protocols.honu.versions import current, qualify
 
 X, Y = qualify("x"), qualify("y")
 

@@ -13,7 +13,9 @@ from concur.protocols.honu.batches import Batch, load
 from concur.protocols.honu.cursors import Cursor, Mark
 from concur.protocols.honu.messages import Hello, HelloReply
 from concur.protocols.honu.pull_messages import Piece, Pull
-from concur.protocols.honu.records import Conflicts, Records, current, get, qualify
+from concur.protocols.honu.records import Records, get
+from concur.protocols.honu.settings import Conflicts
+from concur.protocols.honu.versions import current, qualify
 from tests.protocols.honu.links import Line, Quiet, Sites
 
 KEYS = [f"{prefix}/{number}" for prefix in "pq" for number in range(8)]

@@ -7,8 +7,9 @@ import pytest
 from concur.errors import BadInput
 from concur.node import SECOND
 from concur.protocols.honu import losses
-from concur.protocols.honu.records import Conflicts, Retention, configure, current, qualify
-from concur.protocols.honu.settings import disputed
+from concur.protocols.honu.records import configure
+from concur.protocols.honu.settings import Conflicts, Retention, disputed
+from concur.protocols.honu.versions import current, qualify
 from tests.protocols.honu.stores import X, Y, data, pull, settle, store, values
 
 NOW = 1_800_000_000 * SECOND

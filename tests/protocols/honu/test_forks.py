@@ -9,7 +9,8 @@ from concur.protocols.honu.forks import FORKS_MAX
 from concur.protocols.honu.messages import Hello, HelloReply
 from concur.protocols.honu.plans import ready_audits
 from concur.protocols.honu.pull_messages import Fetch, Piece, Pull, PullReply
-from concur.protocols.honu.records import get, qualify
+from concur.protocols.honu.records import get
+from concur.protocols.honu.versions import qualify
 from tests.protocols.honu.links import Line, Quiet, names
 
 

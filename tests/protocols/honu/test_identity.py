@@ -7,19 +7,12 @@ import pytest
 
 from concur import BadInput, Map
 from concur.parts.engine import MemoryTable, walk
-from concur.protocols.honu.records import (
-    CONTEXT_ENTRIES,
-    Conflicts,
-    Records,
-    Settings,
-    configure,
-    current,
-    get,
-    get_at,
-    qualify,
-)
+from concur.protocols.honu.history import get_at
+from concur.protocols.honu.records import CONTEXT_ENTRIES, Records, configure, get
 from concur.protocols.honu.removals import Removal, Removed, removed_by
+from concur.protocols.honu.settings import Conflicts, Settings
 from concur.protocols.honu.stability import State
+from concur.protocols.honu.versions import current, qualify
 from tests.protocols.honu.stores import X, Y, data, pull, settle, store, values
 
 SIBLINGS = ((b"", Conflicts("siblings")),)

@@ -9,26 +9,12 @@ from concur import BadInput, Map
 from concur.errors import ConcurError
 from concur.node import SECOND
 from concur.parts.engine import MemoryTable, RecordedTable, walk
-from concur.protocols.honu.records import (
-    KEY_BYTES_MAX,
-    VALUE_BYTES_MAX,
-    Conflicts,
-    FeedTruncated,
-    Records,
-    Retention,
-    Settings,
-    Ticket,
-    Unmerged,
-    VersionUnavailable,
-    configure,
-    current,
-    get,
-    get_at,
-    history,
-    items,
-    mark,
-    qualify,
-)
+from concur.protocols.honu.feed import FeedTruncated
+from concur.protocols.honu.history import VersionUnavailable, get_at, history, mark
+from concur.protocols.honu.records import Records, Unmerged, configure, get, items
+from concur.protocols.honu.settings import Conflicts, Retention, Settings
+from concur.protocols.honu.tickets import Ticket
+from concur.protocols.honu.versions import KEY_BYTES_MAX, VALUE_BYTES_MAX, current, qualify
 from tests.protocols.honu.stores import X, Y, data, pull, settle, store, values
 
 SIBLINGS = ((b"", Conflicts("siblings")),)

@@ -9,8 +9,8 @@ from concur.messages import COUNT_MAX
 from concur.protocols.honu import Honu
 from concur.protocols.honu.messages import Hello, HelloReply
 from concur.protocols.honu.pull_messages import Pull, PullReply
-from concur.protocols.honu.records import VALUE_BYTES_MAX, qualify
 from concur.protocols.honu.replica import Replica
+from concur.protocols.honu.versions import VALUE_BYTES_MAX, qualify
 from concur.verify import verify
 from tests.protocols.harness import apart
 from tests.protocols.honu.audit import audit

@@ -7,7 +7,8 @@ import pytest
 from benchmarks.honu.exchanges import PROTOCOL, Pair, measure
 from concur.effects import Deliver, Send, Timer
 from concur.parts.engine import RecordedTable
-from concur.protocols.honu.records import get, qualify
+from concur.protocols.honu.records import get
+from concur.protocols.honu.versions import qualify
 
 
 @pytest.fixture

@@ -13,8 +13,11 @@ from concur.protocols.honu.cursors import Cursor, Mark, Sent
 from concur.protocols.honu.history import history
 from concur.protocols.honu.messages import Summary
 from concur.protocols.honu.pull_messages import Probe, Pull, Span
-from concur.protocols.honu.records import Conflicts, Records, Ticket, configure, get, qualify
+from concur.protocols.honu.records import Records, configure, get
 from concur.protocols.honu.replica import Replica
+from concur.protocols.honu.settings import Conflicts
+from concur.protocols.honu.tickets import Ticket
+from concur.protocols.honu.versions import qualify
 from tests.mutants import honu as mutants
 from tests.protocols.harness import Table
 from tests.protocols.honu.stores import data, pull, store

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from concur.protocols.honu import Honu, parcels
 from concur.protocols.honu.pull_messages import Piece, PullReply
-from concur.protocols.honu.records import current, qualify
+from concur.protocols.honu.versions import current, qualify
 from tests.protocols.honu.links import Line, names
 
 

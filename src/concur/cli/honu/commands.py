@@ -323,7 +323,7 @@ def _json_version(version: "Version") -> dict[str, object]:
 
 
 def _read_value(file: Path) -> bytes:
-    from concur.protocols.honu.records import VALUE_BYTES_MAX
+    from concur.protocols.honu.versions import VALUE_BYTES_MAX
 
     try:
         with sys.stdin.buffer if str(file) == "-" else file.open("rb") as stream:

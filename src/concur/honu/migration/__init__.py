@@ -23,8 +23,9 @@ from concur.honu.policies import Choose
 from concur.honu.rebuild import staging_engine, write_store
 from concur.messages import digest, encode
 from concur.parts.engine import Row, Table, walk
-from concur.protocols.honu.records import Change, Records, Revision, Version, holds_store
-from concur.protocols.honu.versions import Vector, dots, pack, unpack
+from concur.protocols.honu.feed import Change
+from concur.protocols.honu.records import Records, holds_store
+from concur.protocols.honu.versions import Revision, Vector, Version, dots, pack, unpack
 
 PROGRESS_S = 5.0
 OLD_ENGINES = ("sqlite", "lmdb", "rocksdb")

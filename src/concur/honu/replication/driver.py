@@ -44,8 +44,9 @@ from concur.parts.swim import MemberList, Ping, PingAck, PingReq
 from concur.protocols.honu.cursors import Sent
 from concur.protocols.honu.messages import Hello, HelloReply, RequestId
 from concur.protocols.honu.pull_messages import Fetch, Pull, PullReply
-from concur.protocols.honu.records import Records, Ticket
+from concur.protocols.honu.records import Records
 from concur.protocols.honu.stability import Audits
+from concur.protocols.honu.tickets import Ticket
 from concur.protocols.honu.versions import Vector, member_of
 from concur.serve.system.environment import env
 from concur.values import Map

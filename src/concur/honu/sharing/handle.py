@@ -31,7 +31,8 @@ from concur.honu.sharing.guest import Guest, Unanswered
 from concur.honu.sharing.owner import Owner
 from concur.honu.store import Store
 from concur.parts.engine import Row, Table
-from concur.protocols.honu.records import Records, Settings
+from concur.protocols.honu.records import Records
+from concur.protocols.honu.settings import Settings
 
 logger = get_logger("concur.honu")
 
@@ -352,10 +353,6 @@ class Handle(Access):
     @property
     def is_owner(self) -> bool:
         return self.run(lambda _, services: isinstance(services, Services))
-
-    @property
-    def driver(self) -> Any:
-        return self.run(lambda _, each: each.driver if isinstance(each, Services) else None)
 
     def call(self, operation: str, *arguments: object) -> Any:
         if operation != "address":

@@ -84,9 +84,8 @@ from concur.parts.routing import POLICIES, RoutedProtocol
 from concur.parts.swim import SwimProtocol
 from concur.properties import Property
 from concur.protocols.honu.client import Client
-from concur.protocols.honu.records import current
 from concur.protocols.honu.replica import NoVersionReturns, Replica
-from concur.protocols.honu.versions import NAME_LENGTH_MAX
+from concur.protocols.honu.versions import NAME_LENGTH_MAX, current
 from concur.search_hints import RequestPath, SearchContext, SearchSpace
 from concur.status import Cell
 

@@ -16,20 +16,10 @@ from concur.parts.bandits import Bandit, paper_reward, priced_reward
 from concur.parts.engine import transaction
 from concur.parts.swim import MEMBERS_MAX, Member
 from concur.protocols.honu.members import Verdict
-from concur.protocols.honu.messages import (
-    Hello,
-    HelloReply,
-    Pulled,
-    Refusal,
-    RequestId,
-    Summary,
-)
+from concur.protocols.honu.messages import Hello, HelloReply, Pulled, Refusal, RequestId, Summary
 from concur.protocols.honu.pulls import PAUSE_NS, Pulling
 from concur.protocols.honu.records import configure
-from concur.protocols.honu.settings import (
-    Retention,
-    Settings,
-)
+from concur.protocols.honu.settings import Retention, Settings
 from concur.protocols.honu.versions import PEER_COUNT_MAX, has_room
 from concur.status import RECOVERED
 from concur.values import Map

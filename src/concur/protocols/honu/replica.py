@@ -23,8 +23,18 @@ from concur.protocols.honu.messages import (
     RequestId,
     Response,
 )
-from concur.protocols.honu.records import Ticket, current, get, qualify, unqualify
-from concur.protocols.honu.versions import Revision, covers, dots, join, member_of
+from concur.protocols.honu.records import get
+from concur.protocols.honu.tickets import Ticket
+from concur.protocols.honu.versions import (
+    Revision,
+    covers,
+    current,
+    dots,
+    join,
+    member_of,
+    qualify,
+    unqualify,
+)
 from concur.status import VISIBLE
 from concur.values import Map
 

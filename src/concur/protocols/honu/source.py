@@ -14,11 +14,12 @@ from concur.protocols.honu import parcels, reconcile
 from concur.protocols.honu.answers import Answer
 from concur.protocols.honu.cached import cached_property
 from concur.protocols.honu.cursors import Mark, Sent
+from concur.protocols.honu.feed import FeedTruncated
 from concur.protocols.honu.messages import Hello, RequestId
 from concur.protocols.honu.parcels import BLOCK_BYTES, PIECE_BYTES_MAX
 from concur.protocols.honu.pull_messages import Fetch, LinkEstimate, Piece, Probe, Pull, PullReply
 from concur.protocols.honu.reconcile import large_batches
-from concur.protocols.honu.records import FeedTruncated, Records
+from concur.protocols.honu.records import Records
 from concur.values import Map
 
 if TYPE_CHECKING:
