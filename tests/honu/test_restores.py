@@ -94,7 +94,7 @@ def test_a_new_site_also_waits_for_the_members_that_its_seed_names(site):
     converge(a, c)
     assert not wait.done()
     with pytest.raises(honu.PeerTimeout, match=b.address):
-        raise wait.timeout(1)
+        raise honu.PeerTimeout(wait.reasons())
 
 
 def test_writers_that_wrote_nothing_are_not_remembered(open_db, monkeypatch):

@@ -14,7 +14,7 @@ import time
 import traceback
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import NoReturn
 
 import msgspec
 
@@ -168,11 +168,11 @@ async def answer_calls(
 
     async def answer(call: control.Call) -> None:
         try:
-            value: Any = await getattr(operations, call.method)(*call.arguments)
+            await getattr(operations, call.method)(*call.arguments)
         except Exception as error:
-            control.send(writer, control.Answer(call.number, failure=control.Failure.of(error)))
+            control.send(writer, control.Answer(call.number, control.Failure.of(error)))
         else:
-            control.send(writer, control.Answer(call.number, value))
+            control.send(writer, control.Answer(call.number))
 
     async with asyncio.TaskGroup() as group:
         while isinstance(call := await control.receive(reader), control.Call):

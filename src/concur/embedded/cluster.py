@@ -328,10 +328,10 @@ class AsyncEmbeddedNode(AsyncClusterNode):
             raise BadInput(f"members={members!r}, leader={leader!r}: expected a list, and a name")
         await self._call("switch", specification(protocol, parameters or {}), [*members], leader)
 
-    async def _call(self, method: str, *arguments: Any) -> Any:
+    async def _call(self, method: str, *arguments: Any) -> None:
         await self._tcp.opened()
         assert self._process is not None
-        return await self._process.call(method, *arguments)
+        await self._process.call(method, *arguments)
 
     def _crash_replica(self) -> bool:
         return self._process is not None and self._process.crash()

@@ -53,7 +53,6 @@ class Answer(msgspec.Struct, tag=True):
     """Child -> parent: the outcome of a `Call`."""
 
     number: int
-    value: Any = None
     failure: Failure | None = None
 
 

@@ -57,7 +57,7 @@ class ReplicaProcess:
         self._process: subprocess.Popen[bytes] | None = None
         self._crashed: subprocess.Popen[bytes] | None = None
         self._writer: asyncio.StreamWriter | None = None
-        self._calls: dict[int, asyncio.Future[Any]] = {}
+        self._calls: dict[int, asyncio.Future[control.Failure | None]] = {}
         self._numbers = itertools.count(1)
         self._supervisor = asyncio.create_task(self._supervise())
 
@@ -73,15 +73,16 @@ class ReplicaProcess:
         self._process.kill()
         return True
 
-    async def call(self, method: str, *arguments: Any) -> Any:
-        """Call a method of `concur.embedded.child.Operations`, and return its result."""
+    async def call(self, method: str, *arguments: Any) -> None:
+        """Call a method of `concur.embedded.child.Operations`, and raise what it raises."""
         if self._writer is None or self.why_not_ready:
             raise DefiniteError(f"this node's replica is not ready: {self.why_not_ready}")
         number = next(self._numbers)
         future = self._calls[number] = asyncio.get_running_loop().create_future()
         try:
             control.send(self._writer, Call(number, method, list(arguments)))
-            return await future
+            if failure := await future:
+                raise failure.error()
         finally:
             del self._calls[number]
 
@@ -154,12 +155,9 @@ class ReplicaProcess:
                     self.why_not_ready = why_not_ready = ""
                     if not self.started.done():
                         self.started.set_result(description)
-                case Answer(number, value, failure) if number in self._calls:
+                case Answer(number, failure) if number in self._calls:
                     if not (future := self._calls[number]).done():
-                        if failure is None:
-                            future.set_result(value)
-                        else:
-                            future.set_exception(failure.error())
+                        future.set_result(failure)
                 case Stopped():
                     stopped = message
         status = await self._wait_for_exit()

@@ -57,7 +57,8 @@ class Database(Namespace):
         driver: "Driver | None" = None,
     ) -> None:
         if isinstance(store, Store):
-            store = Services(store, Wanted(store.path, policies, {}), maintenance, driver)
+            store = Services(store, Wanted(store.path, policies, {}))
+            store.maintenance, store.driver = maintenance, driver
         self._site = store
         super().__init__(store.store if isinstance(store, Services) else store, policies, "")
 

@@ -11,7 +11,6 @@ import msgspec
 
 from concur.errors import BadInput
 from concur.honu import identity
-from concur.honu.errors import PeerTimeout
 from concur.honu.identity import Place, claim_place
 from concur.honu.store import Store
 from concur.messages import encode
@@ -27,7 +26,6 @@ from concur.protocols.honu.versions import covers, meet
 if TYPE_CHECKING:
     from concur.honu.replication.driver import Core
 
-DEFAULT_CLUSTER = "default"
 
 Roster = tuple[Member | None, tuple[Member, ...]]
 """This replica's record, and those of all others."""
@@ -102,17 +100,6 @@ def stored_cluster(table: Table) -> str | None:
     """Return the name of the store's cluster, or None if it has never listened."""
     row = table.get(b"c")
     return None if row is None else row.decode()
-
-
-def choose_cluster(table: Table, wanted: str | None, reconfigure: bool) -> str:
-    """Return the cluster's name. Raises BadInput if it changes without `reconfigure`."""
-    stored = stored_cluster(table)
-    if stored and wanted and stored != wanted and not reconfigure:
-        raise BadInput(
-            f"cluster: {wanted!r}, but the database belongs to {stored!r}; pass reconfigure=True "
-            "to change it"
-        )
-    return wanted or stored or DEFAULT_CLUSTER
 
 
 def answered_seeds(table: Table) -> tuple[str, ...]:
@@ -338,11 +325,11 @@ class CatchUp:
         listens, peers = self._driver.options.listen, list_peers(records, self._driver)
         return [peer for peer in peers if listens or not DIAL_ONLY.fullmatch(peer.address)]
 
-    def timeout(self, timeout_s: float) -> PeerTimeout:
-        """Return the error that names the sites that are behind, with the known reasons."""
+    def reasons(self) -> str | None:
+        """Name the sites that are behind, with the known reasons."""
         error = self._store.read(lambda records: replication_error(records, self._driver))
         reasons = []
         for peer in self._behind:
             why = error or peer.problem or _problem(self._driver, peer.address)
             reasons.append(f"{peer.address} ({why or 'no confirmation yet'})")
-        return PeerTimeout(f"not caught up within {timeout_s:g} s: {', '.join(reasons) or error}")
+        return ", ".join(reasons) or error

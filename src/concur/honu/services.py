@@ -17,7 +17,6 @@ from concur.honu.maintenance import Maintenance, sweep_slice
 from concur.honu.peers import (
     CatchUp,
     Peer,
-    choose_cluster,
     forget_answer,
     list_peers,
     remove_member,
@@ -39,6 +38,7 @@ logger = get_logger("concur.honu")
 RETRY_S_MIN, RETRY_S_MAX = 0.1, 10.0
 """The first and the longest pause before a new owner tries to replicate again."""
 CATCH_UPS_MAX = 1024
+DEFAULT_CLUSTER = "default"
 
 
 class Status(msgspec.Struct, frozen=True, kw_only=True):
@@ -121,7 +121,13 @@ class Wanted:
     def cluster(self, records: Records) -> str:
         """Return the cluster's name. Raises BadInput if it contradicts the stored one."""
         name = self.options.cluster if self.options else None
-        return choose_cluster(records.table, name, self.reconfigure)
+        stored = stored_cluster(records.table)
+        if stored and name and stored != name and not self.reconfigure:
+            raise BadInput(
+                f"cluster: {name!r}, but the database belongs to {stored!r}; pass reconfigure=True "
+                "to change it"
+            )
+        return name or stored or DEFAULT_CLUSTER
 
 
 class Services:
@@ -130,15 +136,11 @@ class Services:
     CHANGES = "remove_member", "accept_peer", "rejoin", "maintain"
     CALLS = *CHANGES, "address", "status", "catch_up", "fetch"
 
-    def __init__(
-        self,
-        store: Store,
-        wanted: Wanted,
-        maintenance: Maintenance | None = None,
-        driver: "Driver | None" = None,
-    ) -> None:
+    driver: "Driver | None" = None
+    maintenance: Maintenance | None = None
+
+    def __init__(self, store: Store, wanted: Wanted) -> None:
         self.store, self.wanted = store, wanted
-        self.driver, self._maintenance = driver, maintenance
         self._catch_ups: dict[bytes, CatchUp] = {}
         self._start_error: str | None = None
         self._start_at = 0.0
@@ -157,7 +159,7 @@ class Services:
                 _, port = self.driver.network.bound.rsplit(":", 1)
                 wanted.options.listen = listen.removesuffix("0") + port
         elif wanted.sweep_s:
-            self._maintenance = Maintenance(store, wanted.sweep_s)
+            self.maintenance = Maintenance(store, wanted.sweep_s)
         self._start_at = float("inf")
         self._start_error = None
 
@@ -190,7 +192,7 @@ class Services:
 
     def _status(self, records: Records) -> Status:
         store, driver, state = self.store, self.driver, records.state
-        errors = [each.error for each in (store.folder, self._maintenance) if each]
+        errors = [each.error for each in (store.folder, self.maintenance) if each]
         return Status(
             path=str(store.path),
             engine=store.engine_name,
@@ -223,7 +225,7 @@ class Services:
         waits[id] = waiting
         for abandoned in [*waits][:-CATCH_UPS_MAX]:
             waits.pop(abandoned, None)
-        return str(waiting.timeout(timeout_s))
+        return f"not caught up within {timeout_s:g} s: {waiting.reasons()}"
 
     def fetch(self, ticket: str) -> None:
         self.store.fetch(Ticket.decode(ticket))

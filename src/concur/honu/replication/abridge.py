@@ -7,6 +7,8 @@ vector entries that were in the settled part of its sender's last summary. The t
 are collapsed as far as the receiver's vector reaches, since it would not adopt them.
 """
 
+from typing import Any
+
 from msgspec.structs import replace
 
 from concur.messages import digest, encode
@@ -27,7 +29,8 @@ def split(state: State) -> tuple[State, State]:
     members = dict(state.members)
     youngest = {member_of(writer): writer for writer, _ in state.known}
     active = {writer for member, writer in youngest.items() if member in members}
-    hot, cold = dict.fromkeys(LISTS, ()), {name: getattr(state, name) for name in LISTS}
+    hot: dict[str, Any] = dict.fromkeys(LISTS, ())
+    cold = {name: getattr(state, name) for name in LISTS}
     for name in BY_WRITER:
         hot[name] = tuple([each for each in getattr(state, name) if each[0] in active])
         cold[name] = tuple([each for each in getattr(state, name) if each[0] not in active])
@@ -45,10 +48,8 @@ class Abridger:
 
     def forget(self, address: str) -> None:
         """Drop what is cached for `address`, whose link has ended."""
-        self._theirs.pop(address, None)
-        self._confirmed.pop(address, None)
-        self._sent.pop(address, None)
-        self._covered.pop(address, None)
+        for cache in (self._theirs, self._confirmed, self._sent, self._covered):
+            cache.pop(address, None)
 
     def abridge(self, address: str, summary: Summary) -> Summary:
         """Return `summary` as it is sent to `address`."""
