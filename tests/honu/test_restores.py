@@ -1,10 +1,9 @@
 """What a restored or rolled-back site must not do to the others."""
 
-import pytest
-
 from concur import honu
 from concur.honu import identity
 from concur.honu.replication.abridge import Abridger
+from concur.honu.replication.site import Site
 from concur.protocols.honu.messages import Summary
 from concur.protocols.honu.pull_messages import Pull
 from concur.protocols.honu.settings import Settings
@@ -93,8 +92,7 @@ def test_a_new_site_also_waits_for_the_members_that_its_seed_names(site):
     wait = honu.peers.CatchUp(c._store, c._site.driver, ())
     converge(a, c)
     assert not wait.done()
-    with pytest.raises(honu.PeerTimeout, match=b.address):
-        raise honu.PeerTimeout(wait.reasons())
+    assert b.address in wait.reasons()
 
 
 def test_writers_that_wrote_nothing_are_not_remembered(open_db, monkeypatch):
@@ -116,3 +114,19 @@ def test_a_pull_leaves_out_the_past_writers_of_the_last_summary():
     assert receiver.expand_pull("a", short) is None
     receiver.expand("a", sent)
     assert receiver.expand_pull("a", short).known == known
+
+
+def test_a_step_that_raises_system_exit_restarts_the_node(site, monkeypatch, caplog):
+    summary_for, failures = Site.summary_for, [SystemExit(3)]
+
+    def fail_once(*arguments):
+        if failures:
+            raise failures.pop()
+        return summary_for(*arguments)
+
+    monkeypatch.setattr(Site, "summary_for", fail_once)
+    a = site("a")
+    a.put("k", b"v")
+    converge(a, b := site("b", a))
+    assert b.get("k") == b"v"
+    assert "will restart: internal error: SystemExit(3)" in caplog.text

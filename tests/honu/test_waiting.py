@@ -136,7 +136,7 @@ def test_asyncio_waits_take_no_thread_and_can_be_cancelled(open_db):
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
         ticket, watch = peer.put("a", b"1"), await db.watch()
         with pytest.raises(honu.TicketTimeout):
-            await db.get("a", ticket=ticket, timeout_s=0.001)
+            await db.get(key="a", ticket=ticket, timeout_s=0.001)
         cancelled = asyncio.create_task(anext(watch))
         read = asyncio.create_task(db.get("a", ticket=ticket, timeout_s=DEADLINE_S))
         await db.status()

@@ -9,7 +9,6 @@ import contextlib
 import inspect
 import os
 from collections.abc import AsyncIterator, Callable, Coroutine
-from functools import wraps
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from concur.errors import between
@@ -31,21 +30,23 @@ def _threaded(
     """Return the coroutine for a blocking `method`. It awaits a ticket before it takes a thread."""
     signature = inspect.signature(method)
 
-    @wraps(method)
     async def call(self: "AsyncNamespace", /, *args: Any, **kwargs: Any) -> Any:
         keys = self._keys
         if kwargs.get("ticket") is not None:
             given = signature.bind(keys, *args, **kwargs).arguments
-            if method is Namespace.batch:
+            if method.__name__ == "batch":
                 needed: bytes | list[bytes] = keys._names(given["writes"])
             else:
                 name = qualify(given["key"], keys._name)
-                needed = name if method in (Namespace.get, Namespace.get_crdt) else [name]
+                needed = name if method.__name__ in ("get", "get_crdt") else [name]
             timeout_s = given.get("timeout_s", TICKET_TIMEOUT_S)
             await self._await(kwargs.pop("ticket"), needed, timeout_s)
         return await asyncio.to_thread(getattr(keys, method.__name__), *args, **kwargs)
 
+    # With `functools.wraps`, a mock of the class would take this for the blocking method.
+    call.__name__, call.__qualname__ = method.__name__, f"Async{method.__qualname__}"
     call.__doc__ = f"See `{method.__qualname__}`."
+    call.__signature__ = signature  # type: ignore[attr-defined]
     return call
 
 

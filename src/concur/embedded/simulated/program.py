@@ -303,10 +303,13 @@ class _Run:
     def kill(self, client: str, restart: bool) -> None:
         """End the process on `client`. With `restart`, start it again after `RESTART_S`."""
         if restart:
-            self.world.at(self.world.now + round(RESTART_S * SECOND), self.world.restart, client)
+            self.world.at(self.world.now + round(RESTART_S * SECOND), self._restart, client)
         else:
             self._finish(client)
         self.world.crash(client)
+
+    def _restart(self, client: str) -> None:
+        self.world.restart(client)
 
     def _on_host(self, host: str, up: bool) -> None:
         if host not in self._processes:
