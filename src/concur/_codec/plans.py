@@ -12,6 +12,7 @@ from xxhash import xxh3_64_digest
 
 from concur._codec.leaves import Unfit, is_textual
 from concur._codec.records import Mapped, record_class
+from concur._internal.graphs import reachable
 
 Scope = tuple[tuple[Any, "Plan"], ...]
 """The values of type variables. An entry for `Enum` stands for every enum."""
@@ -70,9 +71,7 @@ class Plan:
     @cached_property
     def reachable(self) -> "list[Plan]":
         """This plan and all plans below it."""
-        for plan in (plans := [self]):
-            plans += [part for part in dict.fromkeys(plan.parts) if part not in plans]
-        return plans
+        return reachable([self], lambda plan: plan.parts)
 
     @cached_property
     def has_records(self) -> bool:

@@ -1,9 +1,9 @@
 """The record layer: versions, conflicts, retention, the feed, collection and tickets."""
 
 import random
-from dataclasses import replace
 
 import pytest
+from msgspec.structs import replace
 
 from concur import BadInput, Map
 from concur.errors import ConcurError
