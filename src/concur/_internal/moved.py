@@ -195,8 +195,8 @@ CLASSES = {
     "protocols.honu.messages": "Probe,Pull,PullReply=.pull_messages:",
     "protocols.honu.pulls": "Flight=.transfers:",
     "protocols.honu.records": (
-        "Change,Cursors,FeedTruncated=.feed: VersionUnavailable,get_at,history,mark=.history: "
-        "Retention=.settings: State=.stability: KEY_BYTES_MAX,qualify,unqualify=.versions:"
+        "Change,Cursors,FeedTruncated=.feed: VersionUnavailable=.history: Retention=.settings: "
+        "State=.stability:"
     ),
     "protocols.hydra": "Quiet=Watermark",
     "protocols.jit_paxos.client": "Statement=Ack Try=FastAttempt",
