@@ -12,7 +12,6 @@ Examples
 --------
 >>> from concur.parts.engine import MemoryTable
 >>> from concur.protocols.honu.history import get_at
->>> from concur.protocols.honu.versions import qualify
 >>> table, key = MemoryTable(), qualify("users/ann")
 >>> _ = configure(table, Settings("a1", region="paris"))
 >>> records = Records(table)
@@ -58,6 +57,7 @@ from concur.protocols.honu.versions import (
     show,
     unpack,
 )
+from concur.protocols.honu.versions import qualify as qualify  # earlier releases' tests import it
 
 Merge = Callable[[bytes, list[bytes]], bytes]
 """Maps a key and the values of its siblings to one value."""
