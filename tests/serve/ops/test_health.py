@@ -5,6 +5,7 @@ import itertools
 import json
 import logging
 import socket
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
@@ -173,11 +174,9 @@ def test_the_loss_of_a_flexible_quorum_is_named(tmp_path):
             await cluster.wipe("c")
             await asyncio.gather(*map(cluster.launch, "abc"))
             for server in cluster.servers.values():
-                await async_until(server.alarms)
-                assert (
-                    "needs 3 nodes (phase1_quorum), and c lost" in server.health.lines("alarm")[0]
-                )
-                assert Remedy.RECOVER in server.health.lines("alarm")[0]
+                await async_until(alarms := partial(server.health.lines, "alarm"))
+                assert "needs 3 nodes (phase1_quorum), and c lost" in alarms()[0]
+                assert Remedy.RECOVER in alarms()[0]
 
     play(main)
     a, b, output = (str(tmp_path / name) for name in ("a", "b", "backup"))
