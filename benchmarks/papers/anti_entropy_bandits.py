@@ -30,6 +30,7 @@ from concur.node import SECOND
 from concur.parts.bandits import STRATEGIES
 from concur.protocols.honu import Honu
 from concur.protocols.honu.versions import qualify
+from concur.runtime.observer import Observer
 from concur.simulate.networks import network
 from concur.simulate.world import World
 from concur.status import VISIBLE
@@ -73,7 +74,7 @@ def measure(
         if type(effect) is Observe and effect.name == VISIBLE and effect.values[0][0] in seen:
             seen[effect.values[0][0]].setdefault(slot.id, at_ns)
 
-    def count(slot: Any, to: str, effect: Any, size: int, at_ns: int) -> None:
+    def count(slot: Any, to: str, effect: Any, size: int, *_rest: int) -> None:
         ends = slot.id, to.partition("/")[0]
         if members.issuperset(ends) and world.region_of(ends[0]) != world.region_of(ends[1]):
             crossing_bytes.append(size)
@@ -86,13 +87,13 @@ def measure(
         nodes: list[Any] = [world.hosts[name].places[0].node for name in world.config.members]
         return sum(node.bandit.trials for node in nodes)
 
-    world.on_observe = note
+    world.attach(Observer.of(on_effect=note))
     world.start()
     world.run(JOIN_S * SECOND)
     for number in range(train_s * REGIONS):
         write(number, f"writer/{number % REGIONS}", 1 / REGIONS)
     began_ns, before = world.now, exchanges()
-    world.on_transmit = count
+    world.attach(Observer.of(on_transmit=count))
     for number in range(tracked):
         write(train_s * REGIONS + number, f"tracked/{number}", gap_s)
     deadline_ns = world.now + DRAIN_S_MAX * SECOND

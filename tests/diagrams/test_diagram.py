@@ -13,8 +13,9 @@ import pytest
 from concur._internal.drawing.layout import width
 from concur._internal.drawing.palette import style_of
 from concur._internal.rng import Stream
+from concur.diagrams.contents import Arrow, DiagramData, Mark
 from concur.diagrams.diagram import draw
-from concur.diagrams.recorder import NEVER, Arrow, DiagramData, Mark, Span
+from concur.diagrams.recording import NEVER, Span
 from concur.faults.timeline import FaultSpan
 from concur.protocols.multi_paxos.messages import Heartbeat, LearnRequest
 from tests.cli.helpers import concur

@@ -11,8 +11,8 @@ import pytest
 from concur.effects import Definite, Ok
 from concur.errors import BadInput
 from concur.explorer import Exploration, exploration, runs, timeline
+from concur.explorer.actions import DETAILS, Action
 from concur.explorer.lessons.models import LastWriterWins
-from concur.explorer.observer import Action
 from concur.explorer.server import Branches, Request
 from concur.explorer.windows import Abridged
 from concur.machines.kv import KeyValue, Put
@@ -25,6 +25,7 @@ from tests.scale import scaled
 
 DATA = Path(__file__).parents[1] / "compat" / "data"
 KINDS = "send", "send", "crash", "restart", "pause", "cut", "heal", "drop", "hold", "release"
+KINDS += ("deliver",) * 2
 
 
 def started(*protocols, **options):
@@ -34,7 +35,7 @@ def started(*protocols, **options):
 
 
 def titles(run, number=0):
-    return [frame["title"] for frame in run._window(number)["frames"]]
+    return [frame["title"] for frame in run._branch.window(number)["frames"]]
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +53,7 @@ def test_every_protocol_runs_a_command_and_can_be_shown(kind):
     run.wait(5, lambda: run.results()[0][2])
     assert run.results()[0][2].startswith("ok")
     assert not run.violations()
-    for node in run._run.timeline.recordings[0].places:
+    for node in run._branch.run.timeline.recordings[0].places:
         with suppress(BadInput):  # its host is already down
             run.act("crash", node)
     assert "put x 1" in run.html()
@@ -87,10 +88,10 @@ def test_a_held_message_arrives_only_when_released_and_a_dropped_one_never():
 )  # fmt: skip
 def test_an_impossible_action_is_refused_and_changes_nothing(action, error):
     run = Exploration("raft", replicas=3)
-    count = run._run.timeline.count
+    count = run._branch.run.timeline.count
     with pytest.raises(BadInput, match=error):
         run.act(*action)
-    assert (run._run.timeline.count, run._run.actions) == (count, [])
+    assert (run._branch.run.timeline.count, run._branch.run.actions) == (count, [])
 
 
 @pytest.mark.parametrize("seed", range(scaled(1, 20)))
@@ -101,14 +102,16 @@ def test_random_actions_violate_nothing_and_reopen_as_the_same_run(protocols, se
         kind = rng.choice(KINDS)
         side = rng.randrange(len(protocols))
         details = {"text": rng.choice(["get x", f"put x {number}"]), "ms": 200}
-        if kind in ("drop", "hold", "release") and run.in_flight(side):
+        details["node"] = f"{'c' if kind == 'send' else 'r'}{rng.randint(1, 3)}"
+        details = {name: value for name, value in details.items() if name in DETAILS[kind]}
+        if not details and run.in_flight(side):
             details = {"message": rng.choice(run.in_flight(side)).number, "side": side}
         with suppress(BadInput):
-            run.act(kind, f"{'c' if kind == 'send' else 'r'}{rng.randint(1, 3)}", **details)
+            run.act(kind, **details)
         run.wait(rng.choice([0, 0.01, 0.2]))
     run.save(tmp_path / "run.json")
     again = Exploration.open(tmp_path / "run.json")
-    assert len(run._run.actions) > 20
+    assert len(run._branch.run.actions) > 20
     assert (again.notice, again.results(), run.violations()) == ("", run.results(), {})
 
 
@@ -122,7 +125,7 @@ def test_a_violation_that_does_not_halt_the_run_is_shown_when_it_occurs(tmp_path
     run = started(Suspicious)
     run.act("send", "c1", text="put x 1")
     run.wait(1)
-    assert run._frame(run._run.locate_violation()).time_ns < 1.01e9
+    assert run._branch.frame(run._branch.run.locate_violation()).time_ns < 1.01e9
     run.save(tmp_path / "run.json")
     assert not Exploration.open(tmp_path / "run.json", protocols=[Suspicious]).notice
 
@@ -130,7 +133,7 @@ def test_a_violation_that_does_not_halt_the_run_is_shown_when_it_occurs(tmp_path
 def test_a_write_that_was_read_cannot_fail():
     run = started("raft")
     run.act("cut-one-way", "r1,r2,r3", "c1")
-    world = run._run.observers[0].world
+    world = run._branch.run.observers[0].world
     run.act("send", "c1", text="put x 1")
     run.act("send", "c2", text="put x 2")
     world.completions("c2", 2, Definite("refused"), world.now)
@@ -147,8 +150,10 @@ def test_a_command_that_is_sent_at_the_time_of_a_result_follows_it():
     run = Exploration(LastWriterWins(), replicas=3)
     run.act("shift", "r1", ms=5000)
     for client, text in (("c1", "put x old"), ("c2", "put x new"), ("c2", "get x")):
-        run = run._branch(run._run.timeline.count - 1, Action("send", client, text=text))
-        run._run.reach(0, 1000)
+        run._branch = run._branch.fork(
+            run._branch.run.timeline.count - 1, Action("send", client, text=text)
+        )
+        run._branch.run.reach(0, 1000)
     run.wait(1)
     assert list(run.violations()) == ["linearizable"]
 
@@ -162,7 +167,7 @@ def test_no_part_of_a_command_is_ignored(text):
 def test_a_node_that_is_down_shows_what_its_children_stored():
     run = started("virtual-log")
     run.act("crash", "r1")
-    frames = run._window(run._last() // 200, run._last() + 1)["frames"]
+    frames = run._branch.window(run._branch.last() // 200, run._branch.last() + 1)["frames"]
     assert "raft-1/log" in frames[-1]["scenes"][0]["views"]["r1"]["fields"]
 
 
@@ -191,7 +196,7 @@ def test_a_long_script_keeps_its_operations_and_its_end(monkeypatch):
     run.act("crash", "r3")
     run.html()
     run.act("restart", "r3")
-    assert [action.at_ns / 1e9 for action in run._run.actions] == [1, 31, 31]
+    assert [action.at_ns / 1e9 for action in run._branch.run.actions] == [1, 31, 31]
     assert run.results() == [("c1", "put x 1", "ok None")]
 
 
@@ -227,27 +232,27 @@ def test_frames_that_are_no_longer_kept_are_run_again(monkeypatch, trace):
     monkeypatch.setattr(runs.Run, "ahead", 100)
     found = []
     for run in (started("raft"), Exploration.open(trace)):
-        run._window(6)
+        run._branch.window(6)
         found += [titles(run, 0), titles(run, 1)]
     assert found == expected
 
 
 def test_a_trace_shows_its_faults_and_verdict_and_takes_a_fault(trace):
     run = Exploration.open(trace, step=50)
-    assert run._frame(run._cursor).step == 50
-    run._run.reach(0, 10**6)
-    recording = run._run.timeline.recordings[0]
-    assert any(frame.mark == "crash" for frame in run._run.timeline.frames)
+    assert run._branch.frame(run._branch.cursor).step == 50
+    run._branch.run.reach(0, 10**6)
+    recording = run._branch.run.timeline.recordings[0]
+    assert any(frame.mark == "crash" for frame in run._branch.run.timeline.frames)
     assert (recording.findings[-1].name, recording.findings[-1].verdict) == (
         "linearizable",
         "holds",
     )
-    branch = run._branch(run._cursor, Action("pause", "r2", ms=1))
-    assert branch._frame(branch._cursor).title == "r2 is paused for 1 ms"
-    assert branch._frame(run._cursor).digest == run._frame(run._cursor).digest
-    assert not Exploration.loads(branch._export(branch._cursor, False)).notice
+    branch = run._branch.fork(run._branch.cursor, Action("pause", "r2", ms=1))
+    assert branch.frame(branch.cursor).title == "r2 is paused for 1 ms"
+    assert branch.frame(run._branch.cursor).digest == run._branch.frame(run._branch.cursor).digest
+    assert not Exploration.loads(branch.export(branch.cursor, False)).notice
     with pytest.raises(BadInput, match="come from its workload"):
-        run._branch(run._cursor, Action("send", "c1", text="get x"))
+        run._branch.fork(run._branch.cursor, Action("send", "c1", text="get x"))
 
 
 def test_a_trace_whose_run_has_changed_is_shown_from_its_file(trace, tmp_path):
@@ -256,7 +261,7 @@ def test_a_trace_whose_run_has_changed_is_shown_from_its_file(trace, tmp_path):
     run = Exploration.open(changed)
     assert "shown from its file" in run.notice
     assert any("receives AppendEntries" in title for title in titles(run))
-    assert run._window(0)["sides"][0]["messages"]
+    assert run._branch.window(0)["sides"][0]["messages"]
 
 
 def test_a_stored_exploration_of_format_1_opens():
@@ -268,7 +273,7 @@ def test_a_saved_test_passes_and_a_changed_run_is_reported(tmp_path):
     run = started("raft")
     run.act("send", "c1", text="put x \"'''</script>\"")
     run.wait(1)
-    (tmp_path / "test_run.py").write_text(run._export(run._last(), True))
+    (tmp_path / "test_run.py").write_text(run._branch.export(run._branch.last(), True))
     runpy.run_path(tmp_path / "test_run.py")["test_the_run_violates_nothing"]()
     assert run.html().count("</script>") == 2
     run.save(path := tmp_path / "run.json")
@@ -281,7 +286,7 @@ def test_a_saved_test_fails_if_an_action_cannot_be_repeated(tmp_path):
     run = started("raft")
     run.act("crash", "r3")
     run.wait(1)
-    source = run._export(run._last(), True)
+    source = run._branch.export(run._branch.last(), True)
     (tmp_path / "test_run.py").write_text(source.replace('"crash"', '"restart"'))
     found = runpy.run_path(tmp_path / "test_run.py")
     assert "cannot be repeated: restart r3" in Exploration.loads(found["SAVED"]).notice

@@ -14,8 +14,8 @@ run_of = functools.cache(lesson)
 
 def cells_at(run, note, side=0):
     """Return the texts in each server's cells, as the page gets them at an explanation."""
-    index = run._notes[note][0]
-    window, cells = run._window(index // 200), {}
+    index = run._branch.notes[note][0]
+    window, cells = run._branch.window(index // 200), {}
     for frame in window["frames"][: index - window["first"] + 1]:
         for node, view in (frame["scenes"][side] or {"views": {}})["views"].items():
             cells[node] = view.get("cells", cells.get(node))
@@ -33,7 +33,7 @@ def test_flp_stays_undecided_through_four_ballots_and_then_decides():
     assert not any(label == "chosen" for cells in held.values() for label, _, _ in cells)
     assert max(int(c[0].split()[1]) for cs in held.values() for c in cs if "vote" in c[0]) >= 3
     assert {free[node][-1][0] for node in ("r1", "r2", "r3")} == {"chosen"}
-    assert not any(flight.lost for flight in run._run.timeline.recordings[0].flights)
+    assert not any(flight.lost for flight in run._branch.run.timeline.recordings[0].flights)
 
 
 def test_in_a_partition_raft_refuses_and_honu_answers_and_converges():
@@ -70,7 +70,7 @@ def test_an_entry_on_a_majority_is_overwritten():
 
 def test_jit_paxos_takes_one_round_trip_then_more_and_the_2020_one_loses_a_write():
     run = run_of("jit-paxos")
-    for recording in run._run.timeline.recordings:
+    for recording in run._branch.run.timeline.recordings:
         ms = [(op.ended.time_ns - op.began.time_ns) / 1e6 for op in recording.operations]
         assert ms[2] < 12 < 18 < max(ms[3:5])
     for side in (0, 1):

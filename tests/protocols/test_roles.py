@@ -12,6 +12,7 @@ from concur.node import SECOND
 from concur.parts.follower_reads import WaitingRead
 from concur.parts.parameters import scaled_timeouts
 from concur.protocols import as_protocol
+from concur.runtime.observer import Observer
 from concur.search_hints import SearchContext
 from concur.simulate import networks
 from concur.simulate.case import Case, failures
@@ -113,7 +114,11 @@ def test_below_their_feature_level_reads_go_to_the_leader(kind):
     for slot in run.live.places.values():
         slot.node.config = replace(slot.node.config, feature_level=3)
     wait(run, 1)
-    run.live.on_transmit = lambda slot, to, effect, *_: levels.add(effect.message.feature_level)
+    run.live.attach(
+        Observer.of(
+            on_transmit=lambda slot, to, effect, *_: levels.add(effect.message.feature_level)
+        )
+    )
     assert latency_ms(run, Get("x")) == pytest.approx(150 + 30, rel=0.01)
     assert max(levels) <= 3
 

@@ -9,6 +9,7 @@ from concur.machines import machine
 from concur.node import seconds
 from concur.parts.swim import Member, Swim, SwimProtocol
 from concur.properties import Broken, Property
+from concur.runtime.observer import Observer
 from concur.simulate.costs import Costs
 from concur.simulate.hosts import NodeSlot
 from concur.simulate.networks import network
@@ -100,7 +101,7 @@ class Run:
         )
         self.hosts = self.world.replica_hosts
         self.seen: list[tuple[Any, ...]] = []
-        self.world.on_observe = self.record
+        self.world.attach(Observer.of(on_effect=self.record))
         self.world.start()
 
     def record(self, slot: NodeSlot, effect: Any, at: int) -> None:

@@ -147,8 +147,9 @@ def _messages(result: Result) -> str:
     """Draw and list the messages nearest to the explanation's events, or else the last ones."""
     if not result.messages:
         return ""
+    from concur.diagrams.contents import CLIENTS, Arrow, DiagramData, Mark
     from concur.diagrams.diagram import draw  # loads the simulator, which a valid run can skip
-    from concur.diagrams.recorder import CLIENTS, NEVER, Arrow, DiagramData, Mark
+    from concur.diagrams.recording import NEVER
 
     marks = [Mark("asked", CLIENTS, ns, 0, label, title) for ns, label, title in _events(result)]
     chosen = _nearest(result.messages, [mark.ns for mark in marks] or [NEVER])

@@ -31,7 +31,7 @@ concur explore counterexample.json --html why.html
 concur explore --lesson figure-8"""
 
 DEMO_S = 3.0
-"""With --html, a protocol starts for so many virtual seconds, and gets as long for a command."""
+"""With --html, a protocol gets so many virtual seconds for a command."""
 
 
 class Setup(Options):
@@ -166,8 +166,8 @@ def _exploration(
         machine=setup.machine,
         seed=setup.seed or 0,
     )
+    run.open_sessions()
     if is_page:
-        run.wait(DEMO_S)
         if setup.machine is None:
             run.act("send", "c1", text="put x 1")
             run.wait(DEMO_S)

@@ -26,7 +26,7 @@ from concur.errors import BadInput
 
 if TYPE_CHECKING:
     from concur.base import Protocol
-    from concur.diagrams.recorder import Bound, DiagramRecorder
+    from concur.diagrams.traces import Bound, DiagramRecorder
     from concur.node import Config
     from concur.simulate.trace import Header, Replay
 
@@ -115,8 +115,10 @@ def replay(
 
     Exit status 1 if the run differs from its trace, unless a diagram was drawn from the file.
     """
-    from concur.diagrams.recorded import TraceFileRecorder
-    from concur.diagrams.recorder import DiagramRecorder
+    from concur.diagrams.contents import Selection
+    from concur.diagrams.recorded import why_not_runnable
+    from concur.diagrams.recording import NEVER
+    from concur.diagrams.traces import DiagramRecorder, resolve
     from concur.explorer.files import is_exploration
     from concur.simulate.trace import Recorder, Replay, read_header
     from concur.simulate.trace import replay as run
@@ -150,17 +152,15 @@ def replay(
     given = _protocol(protocol)
     last: deque[bytes] = deque(maxlen=steps)
     reads_file = diagram is not None or steps > 0 or stop_at is not None
-    obstacle = _why_not_runnable(header, given) if reads_file else ""
+    obstacle = why_not_runnable(header, given) if reads_file else ""
     if show and not obstacle:
         check_shown(show, [id for _, ids in _config(header, given).roles for id in ids])
     first, until = _range(begin, end)
     chosen, hidden = _names("--nodes", nodes), _names("--hide", hide)
-    collector = DiagramRecorder(begin=first, end=until, nodes=chosen, hide=hidden)
     if diagram is not None:
         _check_diagram(diagram, trace)
-        if not obstacle:
-            _check_nodes(header, given, chosen)
-        _check_range(trace, stop_at, first, until)
+        part = Selection(*resolve(trace, first, until, stop_at), chosen, hidden, stop_at or NEVER)
+        collector = DiagramRecorder(trace, part)
     if obstacle:
         done = Replay(header, 0, False, f"from the start, it cannot be run: {obstacle}", None)
     else:
@@ -170,9 +170,6 @@ def replay(
     shown = from_file.last if from_file else list(last)
     states = states_of(done.simulation.world_.places, show or ()) if done.same else {}
     if diagram is not None:
-        if not done.same:
-            collector = TraceFileRecorder(begin=first, end=until, nodes=chosen, hide=hidden)
-            collector.read(trace, header, stop_at)
         _draw(done, collector, diagram)
     if json:
         found = _as_json(done, states, shown, from_file)
@@ -229,20 +226,6 @@ def _protocol(name: str | None) -> "Protocol | None":
 # --- a run that has changed -----------------------------------------------------------------------
 
 
-def _why_not_runnable(header: "Header", given: "Protocol | None") -> str:
-    """Return why the header can no longer be run, such as a renamed parameter; "" if it can."""
-    from concur.simulate.trace import simulation_of, workload_of
-
-    try:
-        simulation_of(header, given).protocol.validate(header.replicas)
-        workload_of(header)
-    except BadInput as error:
-        if given is None and ":" in header.protocol:
-            raise  # the error tells the user to pass --protocol
-        return str(error)
-    return ""
-
-
 def _read(trace: Path, stop_at: int | None, keep: int) -> FromFile:
     """Read a trace up to step `stop_at`, and keep the last `keep` lines. Raises BadInput."""
     from concur.diagrams.recorded import parse_step
@@ -289,32 +272,6 @@ def _range(begin: str | None, end: str | None) -> "tuple[Bound | None, Bound | N
     return first, last
 
 
-def _check_range(
-    trace: Path, stop_at: int | None, first: "Bound | None", last: "Bound | None"
-) -> None:
-    """Raise BadInput if `--from`, or a step in `--to`, lies beyond the trace or `--stop-at`."""
-    if not first and not last:
-        return
-    steps, end_ns, _ = _read(trace, stop_at, 0)
-    for option, bound in (("--from", first), ("--to", last)):
-        late = bound is not None and bound.step is not None and bound.step > steps
-        late |= bound is first and bound is not None and bound.ns is not None and bound.ns > end_ns
-        if late:
-            raise BadInput(
-                f"{option} {bound}: the replay ends at step {steps}, {end_ns / 1e9:.6f} s"
-            )
-
-
-def _check_nodes(header: "Header", given: "Protocol | None", names: tuple[str, ...]) -> None:
-    from concur.diagrams.recorder import CLIENTS, reject_node
-
-    config = _config(header, given)
-    known = [id for _, ids in config.roles for id in ids]
-    for name in names:
-        if name != CLIENTS and name not in known:
-            reject_node(name, known, config.role("client"))
-
-
 def _config(header: "Header", given: "Protocol | None") -> "Config":
     """Return the cluster configuration of the traced run."""
     from concur.node import Config
@@ -329,7 +286,7 @@ UNITS_NS = {"s": 10**9, "ms": 10**6, "us": 10**3, "µs": 10**3, "ns": 1}
 
 
 def _bound(option: str, text: str | None) -> "Bound | None":
-    from concur.diagrams.recorder import Bound
+    from concur.diagrams.traces import Bound
 
     if text is None:
         return None
@@ -353,7 +310,7 @@ def _names(option: str, lists: list[str] | None) -> tuple[str, ...]:
 def _draw(done: "Replay", collector: "DiagramRecorder", path: Path) -> None:
     from concur.diagrams.diagram import draw, write_diagram
 
-    data = collector.contents()
+    data = collector.contents(done)
     header = done.header
     title = (
         f"{header.protocol}, seed {header.seed}: {data.from_ns / 1e9:.6f} to "

@@ -64,7 +64,7 @@ def usage(world: World) -> Usage:
             names += [f"the network to {link.target}"] * (world.hosts[link.target].kind != "switch")
         for name in names:
             used["link", name] += link.sent_bytes * link.byte_ps // 1000
-    for shared in world.shared_links.values():
+    for shared in world.fabric.shared_links.values():
         used["link", f"{shared.source} to {shared.target}"] = shared.busy_ns
     return used
 

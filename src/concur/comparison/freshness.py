@@ -8,6 +8,7 @@ from typing import Any
 
 from concur.effects import Complete, Decide, Observe
 from concur.histories import History
+from concur.runtime.observer import Observer
 from concur.simulate.hosts import NodeSlot
 from concur.simulate.metrics import percentile_ns
 from concur.simulate.world import World
@@ -75,7 +76,7 @@ class Visibility:
         self.replicas = frozenset(world.config.universe)
         self.has_log = world.protocol.tags.log
         self.reached_ns: defaultdict[Any, dict[str, int]] = defaultdict(dict)
-        world.on_observe = self.observe
+        world.attach(Observer.of(on_effect=self.observe))
 
     def observe(self, slot: NodeSlot, effect: Decide | Observe | Complete, at_ns: int) -> None:
         if slot.id not in self.replicas:

@@ -10,7 +10,9 @@ cdef int SOON_NS_LOG2
 cdef class World:
     cdef dict __dict__
     cdef public long long now, steps, other_steps, bytes_sent, messages_sent, check_every
-    cdef public object costs, count, recorder, completions, on_transmit, on_observe
+    cdef public object costs, count, completions
+    cdef public tuple step_hooks
+    cdef tuple _transmit_hooks, _effect_hooks
     cdef public list violations
     cdef public dict places, twins
     cdef long long _sequence, _stale, _stale_max
@@ -26,7 +28,7 @@ cdef class World:
     @cython.locals(slot=NodeSlot)
     cpdef invoke(self, client, op, body)
     @cython.locals(target=NodeSlot, link=Link, draw=cython.longlong, delay=cython.longlong)
-    cdef _transmit(self, NodeSlot slot, to, effect, long long size, long long at)
+    cdef int _transmit(self, NodeSlot slot, to, effect, long long size, long long at) except -1
     cpdef transmit(self, NodeSlot slot, to, effect, long long size, long long at)
     @cython.locals(i=Py_ssize_t)
     cpdef observe(self, NodeSlot slot, effect, long long at)

@@ -18,7 +18,8 @@ from pathlib import Path
 from concur._internal.drawing.layout import FONT, WIDE, Heights, Labels, Point, letters, width
 from concur._internal.drawing.palette import style_of
 from concur._internal.output import write_whole
-from concur.diagrams.recorder import DECIDED, NEVER, Arrow, DiagramData, Mark, Span
+from concur.diagrams.contents import DECIDED, Arrow, DiagramData, Mark
+from concur.diagrams.recording import NEVER, Span
 from concur.faults.timeline import FaultSpan
 
 LEFT, TOP = 92.0, 104.0

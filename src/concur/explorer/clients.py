@@ -2,10 +2,10 @@
 
 from typing import Any
 
+from concur.diagrams.recording import Finding
 from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.errors import BadInput
-from concur.explorer.observer import Observer
-from concur.explorer.timeline import Finding
+from concur.explorer.actions import Controller
 from concur.histories import History
 from concur.machines import KeyValue
 from concur.machines.kv import Get, Put
@@ -21,7 +21,7 @@ class Clients:
 
     def __init__(self, world: World) -> None:
         self._world, self._machine = world, world.machine
-        self.observer = Observer(world, self._send)
+        self.observer = Controller(world, self._send)
         self.observer.recording.keeps_operations = True
         self._model = world.protocol.tags.consistency
         self._is_checked = self._model != "eventual"  # a finite history cannot violate it

@@ -1,12 +1,13 @@
 """Save and load explorations as JSON.
 
-    {"format": "concur exploration", "version": 1, "concur": "0.3.0",
+    {"format": "concur exploration", "version": 2, "concur": "0.4.0",
      "live": {"protocols": [...], "replicas": 5, "network": {...}, "seed": 0}, "trace": null,
      "actions": [{"kind": "crash", "node": "r1", "at_ns": 912000000}], "frame": 140, "digest": 7}
 
 A file holds the inputs of a run and not its steps: `live`, or the header of a `trace`, and the
 actions. `frame` is where it opens. `digest` covers the frames up to there, and shows whether the
-run is still the same. A file never causes an import.
+run is still the same. A file never causes an import. Version 2 added the actions "deliver" and
+"open-session".
 """
 
 from collections.abc import Sequence
@@ -19,15 +20,15 @@ import msgspec
 import concur
 from concur._internal.inputs import parse_json
 from concur.base import REPLICAS_MAX, Protocol, import_name
+from concur.diagrams.recording import Frame
 from concur.errors import BadInput
+from concur.explorer.actions import Action
 from concur.explorer.lessons.models import MODELS
-from concur.explorer.observer import Action
 from concur.explorer.runs import LiveRun, Run, Setup, TracedRun
-from concur.explorer.timeline import Frame
 from concur.simulate.networks import Network
 from concur.simulate.trace import Header, parameters_of, protocol_of
 
-FORMAT, VERSION = "concur exploration", 1
+FORMAT, VERSION = "concur exploration", 2
 HEAD_BYTES = 200
 """The format's name must appear within this many bytes."""
 SIDES_MAX, ACTIONS_MAX, FRAME_MAX = 2, 100_000, 10**7
@@ -94,9 +95,9 @@ def loads(text: str, where: str, given: Sequence[Protocol]) -> tuple[Run, Saved]
     """Return the run that `text` describes. `given` has the protocols that are not built in."""
     expected = "an exploration as JSON"
     head = parse_json(text, where, dict[str, Any], expected=expected)
-    if (head.get("format"), head.get("version")) != (FORMAT, VERSION):
+    if head.get("format") != FORMAT or head.get("version") not in (1, VERSION):
         found = f"format {head.get('format')!r}, version {head.get('version')!r}"
-        raise BadInput(f"{where}: {found}, expected {FORMAT!r}, version {VERSION}")
+        raise BadInput(f"{where}: {found}, expected {FORMAT!r}, version 1 or {VERSION}")
     saved: Saved = parse_json(text, where, Saved, expected=expected)
     if any(one.at_ns > other.at_ns for one, other in pairwise(saved.actions)):
         raise BadInput(f"{where}: expected the actions in order of time")

@@ -1,4 +1,4 @@
-"""The runs that can be explored: live simulations and traces.
+"""The runs that can be explored: live simulations, traces and counterexamples.
 
 A run is a function of its inputs and its actions. To go back beyond the frames that are kept, or to
 act in the past, it is run again from the start.
@@ -6,6 +6,7 @@ act in the past, it is run again from the start.
 
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -14,19 +15,16 @@ import msgspec
 from msgspec.structs import replace
 
 from concur.base import Protocol
-from concur.diagrams.recorded import read_steps
-from concur.diagrams.recorder import intercept
-from concur.effects import Effect
+from concur.diagrams.recorded import TraceFileRecorder
+from concur.diagrams.recording import Finding, Frame, Recording
 from concur.errors import BadInput
+from concur.explorer.actions import Action, Controller
 from concur.explorer.clients import Clients
-from concur.explorer.observer import Action, Observer
-from concur.explorer.timeline import Finding, Flight, Frame, Place, Recording, Timeline
+from concur.explorer.timeline import Timeline
 from concur.faults.schedule import Schedule
 from concur.machines import machine
 from concur.node import SECOND
-from concur.properties import Violation
 from concur.simulate import trace
-from concur.simulate.anarchy import Anarchy
 from concur.simulate.costs import Costs
 from concur.simulate.liveness import PROPERTY as LIVENESS
 from concur.simulate.monitor import Monitor
@@ -108,17 +106,34 @@ class Run:
     def _extend(self, enough: Enough) -> None:
         raise NotImplementedError
 
-    def _apply(self, observers: Sequence[Observer], action: Action) -> None:
+    def _follow(self, recording: Recording, enough: Enough) -> None:
+        """Begin a new timeline for `recording`, whose source gets `_Stop` once there is enough."""
+
+        def consume() -> None:
+            self.timeline.collect()
+            if enough():
+                raise _Stop
+
+        self.timeline, recording.consume = Timeline([recording]), consume
+
+    def _finish(self) -> None:
+        self.timeline.collect()
+        self.timeline.done = True
+
+    def _apply(self, observers: Sequence[Controller], action: Action) -> None:
         """Apply `action` to each side that can take it, and note the outcome in `applied`."""
         frames, errors = [], [f"side {action.side}: expected 0 to {len(observers) - 1}"]
         for side, observer in enumerate(observers):
             if action.side in (None, side):
-                before = len(observer.recording.frames)
+                recording = observer.recording
+                before = len(recording.frames)
+                consume, recording.consume = recording.consume, lambda: None  # keep its frames
                 try:
                     observer.apply(action)
-                    frames.append(observer.recording.frames[before])
+                    frames.append(recording.frames[before])
                 except BadInput as error:
                     errors.append(str(error))
+                recording.consume = consume
         if frames and errors[1:]:
             frames[0].title += f" (not on the other side: {errors[1]})"
         self.applied.append(frames[0] if frames else errors[min(1, len(errors) - 1)])
@@ -150,16 +165,15 @@ class LiveRun(Run):
     def _restart(self) -> None:
         setup, self.now_ns, self.applied = self.setup, 0, []
         regions = setup.network.client_regions or setup.network.whole_regions()
-        self.observers = list[Observer]()
+        self.observers = list[Controller]()
         for protocol, name in zip(setup.protocols, setup.machines, strict=True):
             protocol.require_served(name)
             world = World(
                 protocol, replicas=setup.replicas, clients=max(len(regions), 2),
                 network=setup.network, machine=machine(name), seed=setup.seed, costs=Costs(),
             )  # fmt: skip
-            observer = world.recorder = Clients(world).observer  # type: ignore[assignment]
-            self.observers.append(observer)
-            follow(observer, Monitor(world))
+            self.observers.append(Clients(world).observer)
+            Monitor(world)
             world.start()
         self.timeline = Timeline([observer.recording for observer in self.observers])
         self._run_to(0)
@@ -179,7 +193,7 @@ class LiveRun(Run):
         for observer in self.observers:
             if not observer.world.violations:
                 observer.world.run(self.now_ns)
-            report(observer, observer.world.violations)
+            observer.report(*observer.world.violations)
         self.timeline.collect()
 
     def _extend(self, enough: Enough) -> None:
@@ -190,24 +204,6 @@ class LiveRun(Run):
             is_idle = self.timeline.count == count
             slice_ns = 2 * slice_ns if is_idle else SLICE_NS
             self.timeline.done = slice_ns > IDLE_NS and self._next_action() is None
-
-
-def report(observer: Observer, violations: Sequence[Violation]) -> None:
-    """Add a frame for each of `violations` that is new."""
-    for each in violations:
-        time_ns = max(each.time_ns, observer.recording.last.time_ns)
-        node = each.node if each.node in observer.recording.places else ""
-        observer.recording.find_out(time_ns, node, each.property, each.reason)
-
-
-def follow(observer: Observer, monitor: Monitor, anarchy: Anarchy | None = None) -> None:
-    """Report the violations of `monitor` as they occur, since they do not halt the world."""
-
-    def on_report(*_: object) -> None:
-        found = list(monitor.violations.values())
-        report(observer, [anarchy.labelled(one) for one in found] if anarchy else found)
-
-    intercept(monitor, "_report", on_report)
 
 
 class TraceChanged(Exception):
@@ -249,9 +245,8 @@ class TracedRun(Run):
             return
         observer, verdict = recorder.observer, simulation.verdict_
         # The schedule's faults end, but a user's need not.
-        report(
-            observer,
-            [v for v in simulation.violations_ if v.property != LIVENESS or not self.actions],
+        observer.report(
+            *[v for v in simulation.violations_ if v.property != LIVENESS or not self.actions]
         )
         recording, now_ns = observer.recording, observer.world.now
         if verdict.valid is False and verdict.consistency == "eventual" and self.actions:
@@ -264,22 +259,21 @@ class TracedRun(Run):
             frame = recording.add(now_ns, "", "the run ends", "action")
             found = "holds" if verdict.valid is True else "unknown"
             recording.findings.append(Finding(verdict.consistency, found, verdict.reason, frame))
-        self.timeline.collect()
-        self.timeline.done = True
+        self._finish()
 
-    def watch(self, world: World) -> Observer:
+    def watch(self, world: World, enough: Enough) -> Controller:
         """Begin a new timeline for `world`, and schedule the actions."""
-        observer = Observer(world)
+        observer = Controller(world)
         late = Finding(world.protocol.tags.consistency, "unknown", "checked when the run ends")
         observer.recording.findings.append(late)
-        self.timeline = Timeline([observer.recording])
+        self._follow(observer.recording, enough)
         for action in self.actions:
             world.at(action.at_ns + 1, lambda each: self._apply([observer], each), action)
         return observer
 
 
 class _TraceRecorder(trace.Recorder):
-    """Passes the steps of a simulation to an observer, and stops it when there are enough."""
+    """Has a simulation recorded when it begins, and compares its steps with the trace."""
 
     def __init__(self, run: TracedRun, enough: Enough) -> None:
         super().__init__(self._compare)
@@ -287,27 +281,16 @@ class _TraceRecorder(trace.Recorder):
         self._expected = None if run.path is None else trace.lines(run.path)
 
     def begin(self, simulation: "Simulation", *given: Any) -> None:
-        self._simulation = simulation
-        self.observer = self._run.watch(simulation.world_)
-
-    def step(self, world: World, place: Any, event: Any, effects: list[Effect]) -> None:
-        if world.steps == 1 and (monitor := self._simulation._monitor):
-            follow(self.observer, monitor, self._simulation._anarchy)
-        if not world.steps % 64:  # before the step, when the messages of the last have left
-            self._run.timeline.collect()
-            if self._enough():
-                raise _Stop
-        if self._expected is not None:
-            super().step(world, place, event, effects)
-        self.observer.step(world, place, event, effects)
+        self.observer = self._run.watch(simulation.world_, self._enough)
+        if simulation._anarchy:
+            self.observer.explain = simulation._anarchy.labelled
 
     def end(self, simulation: "Simulation") -> None:
         if self._expected is not None and next(self._expected, None) is not None:
             raise TraceChanged(self.steps + 1)
 
     def _compare(self, line: bytes) -> None:
-        assert self._expected is not None
-        if line != next(self._expected, None):
+        if self._expected is not None and line != next(self._expected, None):
             raise TraceChanged(self.steps)
 
 
@@ -319,34 +302,37 @@ class FileRun(Run):
     def __init__(self, path: Path, header: trace.Header) -> None:
         super().__init__()
         self._path, self._header = path, header
-        is_client: dict[str, bool] = {}
-        for step in read_steps(path):
-            is_client[step.n] = is_client.get(step.n, False) or step.e[:1] == ["Invoke"]
-        self._places = [Place(id, "", id, "", client) for id, client in is_client.items()]
         self._restart()
 
     def _extend(self, enough: Enough) -> None:
-        recording = Recording(self._header.protocol, self._places, machine("kv"), None)
-        self.timeline = Timeline([recording])
-        sent: dict[tuple[str, bytes], Frame] = {}
-        for step in read_steps(self._path):
-            recording.change(step.n, status="")
-            lines = [msgspec.json.encode(each).decode() for each in (step.e, *step.out)]
-            title = f"{step.n}: {step.e[0] if step.e else ''}"
-            time_ns = max(step.t, recording.last.time_ns)
-            frame = recording.add(time_ns, step.n, title, step=step.i, effects=lines)
-            match step.e:
-                case ["Deliver", str(source), _, [str(name), *_] as message]:
-                    frame.title = f"{step.n} receives {name} from {source}"
-                    if origin := sent.get((source.partition("/")[0], msgspec.json.encode(message))):
-                        number = len(recording.flights) + 1
-                        recording.flights.append(
-                            Flight(number, source, step.n, message, origin, frame)
-                        )
-            for effect in step.out:
-                if len(effect) == 4 and effect[0] in ("Send", "Multicast"):
-                    sent[step.n, msgspec.json.encode(effect[3])] = frame
-            self.timeline.collect()
-            if enough():
-                return
-        self.timeline.done = True
+        file = TraceFileRecorder(self._path, self._header)
+        self._follow(file.recording, enough)
+        with suppress(_Stop):
+            file.read()
+            self._finish()
+
+
+class CounterexampleRun(Run):
+    """The counterexample in a file, on real nodes. Raises BadInput if it no longer replays."""
+
+    why_fixed = "a counterexample has an order of events but no times, so it cannot be continued"
+    is_timed = False
+
+    def __init__(self, path: Path, protocol: Protocol | None) -> None:
+        from concur.verify.counterexamples.counterexample import Counterexample  # slow to import
+        from concur.verify.counterexamples.replay import ReplayMismatch
+
+        super().__init__()
+        self._example = Counterexample.load(path, protocol)
+        try:
+            if not self._example.happens():
+                raise ReplayMismatch(f"{self._example.property} is not violated")
+            self._restart()
+        except ReplayMismatch as error:
+            raise BadInput(f"counterexample {path} no longer replays: {error}") from None
+
+    def _restart(self) -> None:
+        from concur.verify.counterexamples.recorder import CounterexampleRecorder
+
+        self.timeline = Timeline([CounterexampleRecorder(self._example).recording])
+        self._finish()

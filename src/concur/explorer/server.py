@@ -16,8 +16,8 @@ import msgspec
 from concur._internal.inputs import parse_json
 from concur.errors import BadInput
 from concur.explorer import page
+from concur.explorer.actions import Action
 from concur.explorer.exploration import Exploration
-from concur.explorer.observer import Action
 from concur.explorer.windows import WINDOW, Json
 
 HOST = "127.0.0.1"
@@ -40,14 +40,14 @@ class Branches:
     """The runs that have branched from one exploration. Only one request may use it at a time."""
 
     def __init__(self, root: Exploration) -> None:
-        self._runs, self._names = [root], ["first run"]
-        self._seen = [root._cursor]  # the furthest frame of each that a page knows of
+        self._runs, self._names = [root._branch], ["first run"]
+        self._seen = [root._branch.cursor]  # the furthest frame of each that a page knows of
         self._current = 0
 
     def describe(self, number: int | None = None) -> Json:
         """Return what a page needs to show the branch `number`, by default the current one."""
         self._current = self._current if number is None else number
-        return self._runs[self._current]._describe() | {
+        return self._runs[self._current].describe() | {
             "branch": self._current,
             "branches": self._names,
         }
@@ -58,27 +58,27 @@ class Branches:
         if number >= len(self._runs):
             raise BadInput(f"branch {number}: there are {len(self._runs)}")
         run = self._runs[number]
-        self._seen[number] = max(self._seen[number], run._run.timeline.count)
+        self._seen[number] = max(self._seen[number], run.run.timeline.count)
         if frame > self._seen[number] + WINDOW:
             raise BadInput(f"frame {frame}: the run has not got that far")
         if request.op == "open":
             return self.describe(number)
         if request.op == "window":
-            return run._window(frame // WINDOW)
+            return run.window(frame // WINDOW)
         if request.op != "act":
-            return {"text": run._export(frame, request.op == "test")}
+            return {"text": run.export(frame, request.op == "test")}
         if request.action is None:
             raise BadInput("act: expected an action")
-        forks = request.fork or run._actions_until(frame) < len(run._run.actions)
+        forks = request.fork or run.actions_until(frame) < len(run.run.actions)
         if forks and len(self._runs) == BRANCHES_MAX:
             raise BadInput(f"there are {BRANCHES_MAX} branches; save this one, and open the file")
-        branch = run._branch(frame, request.action)
+        branch = run.fork(frame, request.action)
         if forks:
             number = len(self._runs)
             self._runs.append(branch)
             self._seen.append(0)
-            self._names.append(f"{number + 1}: {branch._frame(branch._cursor).title[:40]}")
-        self._runs[number], self._seen[number] = branch, branch._cursor
+            self._names.append(f"{number + 1}: {branch.frame(branch.cursor).title[:40]}")
+        self._runs[number], self._seen[number] = branch, branch.cursor
         return self.describe(number)
 
 

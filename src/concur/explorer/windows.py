@@ -6,17 +6,16 @@ first frame has the whole view of every node, and each later one only what has c
 
 import re
 from ast import literal_eval
-from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
 import msgspec
 
 from concur import effects
+from concur.diagrams.housekeeping import commands_in
+from concur.diagrams.recording import Flight, Frame, Recording, View, name_of, node_of
 from concur.explorer.runs import Run
-from concur.explorer.timeline import Flight, Frame, Recording, View, node_of
 from concur.logs import Log
-from concur.messages import NOOP, Command
 from concur.node import Node
 from concur.parts.reads import QuorumReads
 from concur.status import LEADER, Cell
@@ -59,7 +58,7 @@ class Abridged(Renderer):
 
     def summary(self, value: Any) -> str:
         """Return the commands within `value`, or else `value` itself, in a few words."""
-        commands = list(islice(_commands(value), 3))
+        commands = list(islice(commands_in(value), 3))
         if not commands:
             is_empty = isinstance(value, msgspec.Struct) or value == ()
             return (
@@ -72,14 +71,6 @@ class Abridged(Renderer):
 
 def _cut(text: str, most: int = TEXT_MAX) -> str:
     return text if len(text) <= most else f"{text[: most - 1]}…"
-
-
-def _commands(value: Any) -> Iterator[Command]:
-    if isinstance(value, Command):
-        yield from (value,) if value != NOOP else ()
-    elif isinstance(value, tuple | msgspec.Struct):
-        for each in value if isinstance(value, tuple) else msgspec.structs.astuple(value):
-            yield from _commands(each)
 
 
 def cells_of(node: Node[Any], view: View) -> list[Cell]:
@@ -163,12 +154,13 @@ class _Side:
         """Return the title of `frame`, its lines, and its mark in the diagram."""
         event, node, renderer = frame.event, frame.node, self.renderer
         if event is None:
-            lines = [_cut(line) for line in frame.effects[:40]]
-            return {"title": renderer.reason(frame.title), "mark": frame.mark, "lines": lines}
+            return {"title": renderer.reason(frame.title), "mark": frame.mark, "lines": []}
         mark = "timer" if type(event) is effects.Timer else ""
         if isinstance(event, effects.Deliver):
-            title = f"{node} receives {type(event.message).__name__} from {event.source}"
+            title = f"{node} receives {name_of(event.message)} from {event.source}"
             lines = [self._text(event.message)]
+        elif isinstance(event, str):  # as in a trace file
+            title, lines = _cut(f"{node}: {event}", 120), []
         else:
             title, lines = _cut(renderer.event(node, event), 120), []
         for effect in frame.effects[:40]:
@@ -176,7 +168,7 @@ class _Side:
                 names = dict.fromkeys(change.field or change.path for change in effect.changes)
                 lines.append(f"persists {', '.join(names)}")
             else:
-                lines += map(_cut, renderer.effect(effect))
+                lines += map(_cut, [effect] if type(effect) is str else renderer.effect(effect))
             if isinstance(effect, effects.Observe) and effect.name == LEADER:
                 mark, title = "leader", f"{title}, and becomes the leader"
             elif isinstance(effect, effects.Complete):
@@ -189,7 +181,7 @@ class _Side:
         message = flight.message
         return {
             "number": flight.number, "from": node_of(flight.source), "to": node_of(flight.to),
-            "type": message[0] if type(message) is list else type(message).__name__,
+            "type": flight.name,
             "text": self._text(message), "sent": flight.sent.index, "ended": _index(flight.ended),
             "lost": flight.lost, "held": _index(flight.held), "released": _index(flight.released),
         }  # fmt: skip
@@ -245,6 +237,7 @@ def _lists(side: _Side, low: int, high: int) -> Json:
         flight
         for flight in recording.flights
         if 0 <= flight.sent.index < high and (flight.ended is None or flight.ended.index >= low)
+        if flight.ended or flight.stage != "unknown"
     ]
     findings: list[list[Any]] = [
         [

@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from concur.parts.membership import Order
+from concur.runtime.observer import Observer
 
 LEADER = "leader"
 """A symbolic host name: the host most recently observed to become leader when the fault begins."""
@@ -37,15 +38,16 @@ class FaultTarget(typing.Protocol):
     """The run's seed, for faults that draw while they last."""
     now: int
     """Virtual time in ns."""
-    on_observe: Callable[[Any, Any, int], None] | None
-    """Called with (node slot, effect, time) when an observation or a decision becomes visible."""
-    on_transmit: Callable[[Any, str, Any, int, int], None] | None
-    """Called with (node slot, recipient, effect, size, time) when a message has left."""
     places: dict[str, Any]
     """The slot of each node, by id. All events reach a node through its slot's `arrive`."""
 
     def at(self, time: int, action: Callable[[Any], None], argument: Any = None) -> None:
         """Schedule `action(argument)` for a virtual time in ns."""
+
+    def attach(self, observer: Observer) -> None:
+        """Call the hooks of `observer` until it is detached."""
+
+    def detach(self, observer: Observer) -> None: ...
 
     def all_hosts(self) -> tuple[str, ...]:
         """Return the hosts of replicas and clients."""

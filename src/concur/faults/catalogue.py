@@ -23,6 +23,7 @@ from concur.faults.reactive import Echo, Holdback, Interruption, Reactive, Repar
 from concur.node import seconds
 from concur.parts.membership import Order
 from concur.parts.switching import SwitchOrder
+from concur.runtime.observer import Observer
 
 Pairs = tuple[tuple[str, str], ...]
 
@@ -572,7 +573,7 @@ class Triggered(Fault, frozen=True):
         return f"on {self.on!r}{after}: {self.action} that server{beside}{hold}; armed"
 
 
-class _Trigger:
+class _Trigger(Observer):
     """The state of an armed `Triggered` fault."""
 
     def __init__(self, fault: Triggered, cluster: FaultTarget) -> None:
@@ -581,15 +582,12 @@ class _Trigger:
         self.armed = True
         self.over = False
         self.effect: tuple[Fault, object] | None = None
-        self.chained = cluster.on_observe
-        cluster.on_observe = self.observe
+        cluster.attach(self)
 
-    def observe(self, place: Any, effect: Any, at: int) -> None:
-        if self.chained is not None:
-            self.chained(place, effect, at)
+    def on_effect(self, slot: Any, effect: Any, at: int) -> None:
         if not self.armed or type(effect) is not Observe or effect.name != self.fault.on:
             return
-        host, cluster = place.host.name, self.cluster
+        host, cluster = slot.host.name, self.cluster
         if host not in cluster.replica_hosts:
             return
         self.armed = False
@@ -621,8 +619,7 @@ class _Trigger:
     def release(self, _: object = None) -> None:
         """Disarm the fault and undo its effect."""
         self.armed, self.over = False, True
-        if self.cluster.on_observe == self.observe:
-            self.cluster.on_observe = self.chained
+        self.cluster.detach(self)
         if self.effect is not None:
             (effect, state), self.effect = self.effect, None
             effect.end(self.cluster, state)

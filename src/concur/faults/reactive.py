@@ -24,6 +24,7 @@ from concur._internal.rng import Stream
 from concur.effects import Decide, Observe, Start, Timer
 from concur.faults.base import LEADER, Fault, FaultTarget, resolve
 from concur.node import seconds
+from concur.runtime.observer import Observer
 
 SHAPES = ("both", "both", "mute", "deaf", "some", "some", "none")
 """How a victim is cut off: both ways, one way, from only some servers, or not at all."""
@@ -125,13 +126,17 @@ class _Reaction:
         self.changed = False  # of leader or members, with no decision since
         self.seen: Counter[Hashable] = Counter()
         self.records = {id: slot.deltas[-1:] for id, slot in cluster.places.items()}
-        self.taps: list[tuple[Any, str, Any, Any]] = []
+        self.observer = Observer()
         if fault.on == "leader":
-            self.tap(cluster, "on_observe", self.observe)
+            self.observer = Observer.of(on_effect=self.observe)
         elif fault.on != "timeout":
-            self.tap(cluster, "on_transmit", self.transmit)
+            self.observer = Observer.of(on_transmit=self.transmit)
+        cluster.attach(self.observer)
+        # Unlike an observer, a tap sees the releases of later taps, so that these faults stack.
+        self.taps: list[tuple[Any, Any, Any]] = []
         for slot in cluster.places.values() if fault.on == "timeout" or self.taps_messages else ():
-            self.tap(slot, "arrive", self.arrive)
+            chained, slot.arrive = slot.arrive, partial(self.arrive, slot.arrive)
+            self.taps.append((slot, chained, slot.arrive))
         self.start()
 
     def start(self) -> None:
@@ -147,17 +152,13 @@ class _Reaction:
         """Handle a message from another host that a datagram link is about to deliver."""
         deliver(envelope)
 
-    def tap(self, owner: Any, name: str, hook: Callable[..., None]) -> None:
-        chained = getattr(owner, name)
-        self.taps.append((owner, name, chained, partial(hook, chained)))
-        setattr(owner, name, self.taps[-1][3])
-
     def close(self) -> None:
         self.over = True
         self.undo()
-        for owner, name, chained, hook in self.taps:
-            if getattr(owner, name) is hook:  # otherwise a later tap still calls it
-                setattr(owner, name, chained)
+        self.cluster.detach(self.observer)
+        for slot, chained, tap in self.taps:
+            if slot.arrive is tap:  # otherwise a later tap still calls it
+                slot.arrive = chained
 
     def later(self, after_ns: int, action: Callable[[Any], None], argument: Any = None) -> None:
         """Schedule `action(argument)`, which is dropped if the fault ends first."""
@@ -174,9 +175,7 @@ class _Reaction:
     def takes(self, kind: Any) -> bool:
         return not self.over and self.moments.chance(self.fault.rate * self.rarity(kind))
 
-    def transmit(self, chained: Any, slot: Any, to: str, effect: Any, size: int, at: int) -> None:
-        if chained is not None:
-            chained(slot, to, effect, size, at)
+    def transmit(self, slot: Any, to: str, effect: Any, *_: int) -> None:
         if self.over:
             return
         kind: Any = type(effect.message)
@@ -189,9 +188,7 @@ class _Reaction:
         if self.takes(kind):
             self.react(slot.host.name, peer.host.name)
 
-    def observe(self, chained: Any, slot: Any, effect: Any, at: int) -> None:
-        if chained is not None:
-            chained(slot, effect, at)
+    def observe(self, slot: Any, effect: Any, at: int) -> None:
         changed = type(effect) is Observe and effect.name in (LEADER, "members")
         if changed or (self.changed and type(effect) is Decide):
             self.changed = changed

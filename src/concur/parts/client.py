@@ -62,6 +62,8 @@ FORGOTTEN = "the coordinator has forgotten the transaction"
 FULL = Definite(f"{OVERLOADED}: {IN_FLIGHT_MAX} commands outstanding")
 
 _OPENING = -1  # id of the client's own operation that opens a session
+OPENING_TIMER = ("retry", _OPENING)
+"""A driver may set this timer to have the session opened ahead of the first command."""
 
 
 class Request(Message, frozen=True):
@@ -317,6 +319,8 @@ class Client(Node[L]):
         """After a timeout, try the next replica, or give up if the deadline has passed."""
         operation = next((o for o in self.operations if o.op == op), None)
         if operation is None:
+            if op == _OPENING and not self.session:  # see OPENING_TIMER
+                self._open_session()
             return
         late = self.uptime >= operation.until_ns
         if operation.seq == 0 and op != _OPENING:

@@ -19,6 +19,7 @@ from concur.histories import History
 from concur.node import seconds
 from concur.parts.signatures import CrossFaultTolerant
 from concur.properties import Violation
+from concur.runtime.observer import Observer
 from concur.simulate.hosts import Host
 from concur.simulate.links import REORDER_DELAYS
 from concur.simulate.world import World
@@ -30,7 +31,7 @@ TURN_NS = 1_000_000
 """The length of a turn, by which a slow CPU's factor is multiplied."""
 
 
-class Anarchy:
+class Anarchy(Observer):
     """Watches a world from its creation on. `since_ns` is when anarchy began, or None."""
 
     def __init__(self, world: World, protocol: CrossFaultTolerant) -> None:
@@ -40,7 +41,7 @@ class Anarchy:
         self._members = world.config.members
         self._tolerance = protocol.crash_tolerance(len(self._members))
         self._slow_until = dict.fromkeys(combinations(self._members, 2), -1)
-        world.on_fault = self._check
+        world.attach(self)
 
     def explain(self, reason: str, time_ns: int) -> str:
         """Return the `reason` for a violation at `time_ns`, labelled if anarchy came before it."""
@@ -68,7 +69,7 @@ class Anarchy:
         """Return the violation with its reason explained."""
         return replace(violation, reason=self.explain(violation.reason, violation.time_ns))
 
-    def _check(self) -> None:
+    def on_change(self) -> None:
         world, now = self._world, self._world.now
         for pair, until in self._slow_until.items():
             one, other = world.hosts[pair[0]], world.hosts[pair[1]]
@@ -96,8 +97,8 @@ class Anarchy:
     def _delay_ns(self, source: Host, target: Host) -> int:
         """Return the longest time from a step at `source` until `target` has its message."""
         world = self._world
-        blocked, extra_ns, reorder, late_ns = world.faults_between(source.name, target.name)
-        if blocked or world.loss or not (source.up and target.up):
+        blocked, extra_ns, reorder, late_ns = world.fabric.faults_between(source.name, target.name)
+        if blocked or world.fabric.loss or not (source.up and target.up):
             return FOREVER
         delay_ns = max(world.network.delays(source.region, target.region))
         if reorder:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from concur.effects import Deliver, Effect, Event, Observe, Start
 from concur.parts.client import Read, Request
 from concur.parts.reads import QuorumReads
+from concur.runtime.observer import Observer
 from concur.simulate.trace import Recorder
 from concur.stepping.reach import InstanceReach
 
@@ -32,7 +33,7 @@ class Conditions(Recorder):
         self.reach = InstanceReach()
 
     def begin(self, simulation: "Simulation", *_: Any, **__: Any) -> None:
-        simulation.world_.on_observe = self._observe
+        simulation.world_.attach(Observer.of(on_effect=self._observe))
         slots = simulation.world_.places.values()
         roles = {s.role: replace(s.role, node=self.reach.counting(s.role.node)) for s in slots}
         for slot in slots:  # the nodes of a role must share one object

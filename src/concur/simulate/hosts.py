@@ -123,7 +123,8 @@ class NodeSlot:
         self.stream = role.links == "stream"
         self.bypasses_cpu = role.cost in ("client", "memory")
         self.memory = role.cost == "memory"
-        self.arrive = host.arrive_unqueued if self.bypasses_cpu else host.arrive
+        self.receive = host.arrive_unqueued if self.bypasses_cpu else host.arrive
+        self.arrive = self.receive  # unless observers or reactive faults see the events first
         self.routes: dict[str, Route] = {}
         self.node: Node[Any] | None = None
         self.incarnation = 0
@@ -383,7 +384,7 @@ class Host:
         for slot, slot_kind in zip(self.places, kinds, strict=True):
             slot.arrive(slot.envelope(slot.create(slot_kind)))
         if kind != "new":
-            world.streams_of(self.name)
+            world.fabric.reset_streams(self.name)
         return True
 
     def crash(self, *, torn: bool = False, wiped: bool = False) -> bool:
@@ -419,7 +420,7 @@ class Host:
             slot.node = None
             if wiped:
                 slot.wipe()
-        world.streams_of(self.name)
+        world.fabric.reset_streams(self.name)
         return True
 
     def _drop_pending(self) -> None:
@@ -608,8 +609,8 @@ class Host:
             reason = f"{type(error).__name__}: {error}"
             world.violate("no_step_raises", f"{reason} in {event_of(envelope)}", slot.id)
             return
-        if world.recorder is not None:
-            world.recorder.step(world, slot, event_of(envelope), effects)
+        for hook in world.step_hooks:
+            hook(slot, event_of(envelope), effects)
         if effects:
             self._apply_effects(slot, effects)
         if world.check_every and world.steps % world.check_every == 0 and not self.faulty:

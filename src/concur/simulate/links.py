@@ -5,7 +5,6 @@ and retransmits lost packets after a delay. When a stream is blocked or breaks, 
 flight are lost and both ends are notified.
 """
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from concur._internal.rng import WORD, Stream
@@ -126,7 +125,7 @@ class Link:
         self.free_at = start + size * self.byte_ps // 1000
         return self.free_at - at
 
-    def arrivals(self, world: "World", at: int, size: int) -> Iterable[int]:
+    def arrivals(self, world: "World", at: int, size: int) -> tuple[int, ...]:
         """Return the arrival times of a message sent at `at`: none, one or two."""
         delay = self.table[next(self.draws) & 1023] + self.extra_ns
         lost, doubled, late = next(self.faults), next(self.faults), next(self.faults)

@@ -127,8 +127,8 @@ class Liveness:
         if not self._congested_until_ns:
             return False
         world = self.world
-        drained_ns = max(link.free_at for link in world.shared_links.values())
-        for shared in world.shared_links.values():
+        drained_ns = max(link.free_at for link in world.fabric.shared_links.values())
+        for shared in world.fabric.shared_links.values():
             shared.free_at = 0
         for link in [link for link in world.links() if link.shared is not None]:
             link.shared = None
@@ -144,7 +144,7 @@ class Liveness:
         return True
 
     def _was_congested(self, sent_ns: int) -> bool:
-        for link in self.world.shared_links.values():
+        for link in self.world.fabric.shared_links.values():
             if link.free_at > self.world.now + BACKLOG_NS:
                 self._congested_until_ns = max(self._congested_until_ns, link.free_at)
         if is_excused := sent_ns < self._congested_until_ns:

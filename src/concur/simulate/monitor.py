@@ -10,6 +10,7 @@ from concur.effects import Decide, Multicast, Send
 from concur.parts.reads import QuorumReads
 from concur.promises import Ledger
 from concur.properties import Broken, Violation
+from concur.runtime.observer import Observer
 from concur.simulate.hosts import NodeSlot
 from concur.simulate.world import World
 
@@ -20,7 +21,7 @@ ROUTINE_STEPS = 100
 """A message triggers an audit unless its sender sent one of its class within so many steps."""
 
 
-class Monitor:
+class Monitor(Observer):
     """Watches a world from its creation on. `violations` has the first one of each property."""
 
     def __init__(self, world: World) -> None:
@@ -33,25 +34,22 @@ class Monitor:
         self._audited, self._memory = -1, dict[Any, Any]()
         self._decided = 0  # the highest slot
         self._sent_at: dict[tuple[str, type], int] = {}  # the last step, by sender and class
-        self._next_transmit, self._next_observe = world.on_transmit, world.on_observe
-        if world.serving is None:  # thrifty sending holds messages back behind later ones
-            world.on_transmit = self._check_promises
-        world.on_observe = self._check_leases
-        world.on_harm = lambda *found: self._report(*found)  # the explorer wraps `_report` later
+        world.attach(self)
+        world.on_harm = self._report
 
     def _report(self, name: str, reason: str, node: str) -> None:
-        violation = Violation(name, reason, node, self.world.now, self.world.steps)
-        self.violations.setdefault(name, violation)
+        if name not in self.violations:
+            self.violations[name] = Violation(name, reason, node, self.world.now, self.world.steps)
+            for observer in self.world.observers:
+                observer.on_violation(self.violations[name])
 
-    def _check_promises(
-        self, slot: NodeSlot, to: str, effect: Send | Multicast, size: int, at: int
+    def on_transmit(
+        self, slot: NodeSlot, to: str, effect: Send | Multicast, size: int, at: int, copies: int
     ) -> None:
         """No node contradicts an earlier message of its own (`concur.promises`)."""
-        if self._next_transmit is not None:
-            self._next_transmit(slot, to, effect, size, at)
         message, path = effect.message, effect.path
-        if slot.host.faulty:
-            return
+        if slot.host.faulty or self.world.serving is not None:
+            return  # thrifty sending holds messages back behind later ones
         if message is self._sent[0] and slot is self._sent[1]:
             return  # the next recipient of a broadcast
         self._sent = message, slot
@@ -72,10 +70,8 @@ class Monitor:
             except Broken as broken:
                 self._report(PROMISES, f"{slot.id} contradicts itself: {broken}", slot.id)
 
-    def _check_leases(self, slot: NodeSlot, effect: Any, at: int) -> None:
+    def on_effect(self, slot: NodeSlot, effect: Any, at: int) -> None:
         """No replica executes an entry that the holder of a lease would leave out of a read."""
-        if self._next_observe is not None:
-            self._next_observe(slot, effect, at)
         if slot.host.faulty:
             return
         if type(effect) is not Decide:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from concur.effects import Multicast, Send
 from concur.messages import Message, encode
+from concur.runtime.observer import Observer
 
 if TYPE_CHECKING:
     from concur.simulate.hosts import NodeSlot
@@ -30,30 +31,27 @@ LINEAGE_BYTES, LINEAGE_PER_S_MAX = 78, 10
 """A server reports its syncs once a second, and more often while it writes."""
 
 
-class Overhead:
+class Overhead(Observer):
     """Samples the messages of `world` from now on."""
 
     def __init__(self, world: "World") -> None:
         self._world = world
-        self._next = world.on_transmit
         self._syncs = world.count["syncs"]
         self._extra: defaultdict[tuple[str, str], list[int]] = defaultdict(list)
         self._left = SAMPLE_MAX
         if len(world.network.regions) > 1:
-            world.on_transmit = self._sample
+            world.attach(self)
 
-    def _sample(
-        self, slot: "NodeSlot", to: str, sent: Send | Multicast, size: int, at: int
+    def on_transmit(
+        self, slot: "NodeSlot", to: str, effect: Send | Multicast, size: int, at: int, copies: int
     ) -> None:
         world, target = self._world, self._world.places.get(to.partition("/")[0])
-        if not self._left and world.on_transmit == self._sample:
-            world.on_transmit = self._next
-        elif self._left and target and target.host.region != slot.host.region:
-            extra = command_bytes(world, sent.message, target)
+        if not self._left:
+            world.detach(self)
+        elif target and target.host.region != slot.host.region:
+            extra = command_bytes(world, effect.message, target)
             self._extra[slot.host.region, target.host.region].append(extra)
             self._left -= 1
-        if self._next is not None:
-            self._next(slot, to, sent, size, at)
 
     def add_to(
         self, sizes: Counter[tuple[str, str]], messages: Counter[tuple[str, str]], span_s: float

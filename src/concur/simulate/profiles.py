@@ -9,6 +9,7 @@ from concur.histories.linearizability.admission import agrees, dropped
 from concur.machines import Machine
 from concur.parts.connected import ConnectedClient
 from concur.parts.profile import Profile
+from concur.runtime.observer import Observer
 from concur.simulate.hosts import NodeSlot
 from concur.simulate.world import World
 
@@ -25,24 +26,21 @@ def reset_connections(world: World) -> None:
                 down.add(host)
                 for slot in world.places.values():
                     delays = world.network.delays(world.region_of(host), slot.host.region)
-                    if not world.faults_between(host, slot.host.name)[0]:
+                    if not world.fabric.faults_between(host, slot.host.name)[0]:
                         at_ns = world.now + sum(delays) // len(delays)
                         world.at(at_ns, slot.arrive, slot.envelope(PeerDown(host)))
 
-    world.on_fault = notify
+    world.attach(Observer.of(on_change=notify))
 
 
 def count_wire_bytes(world: World, profile: Profile) -> None:
     """From now on, count each message on its link with the size that it has in the product."""
-    earlier = world.on_transmit
 
-    def count(slot: NodeSlot, to: str, effect: Send | Multicast, size: int, at_ns: int) -> None:
+    def count(slot: NodeSlot, to: str, effect: Send | Multicast, size: int, *_rest: int) -> None:
         if real := profile.wire_bytes(effect.message):
             world.link(slot.host.name, world.places[to].host.name, True).sent_bytes += real - size
-        if earlier is not None:
-            earlier(slot, to, effect, size, at_ns)
 
-    world.on_transmit = count
+    world.attach(Observer.of(on_transmit=count))
 
 
 class LogOrder:
@@ -52,18 +50,15 @@ class LogOrder:
     """
 
     def __init__(self, world: World) -> None:
-        self._next = world.on_observe
         self._log: dict[int, bytes] = {}
         self._seen: list[int] = []  # by the client of each operation with a known outcome
-        world.on_observe = self._note
+        world.attach(Observer.of(on_effect=self._note))
 
     def _note(self, slot: NodeSlot, effect: Decide | Observe | Complete, at_ns: int) -> None:
         if isinstance(effect, Decide) and effect.command.body:
             self._log[effect.slot] = effect.command.body
         elif isinstance(effect, Complete) and isinstance(slot.node, ConnectedClient):
             self._seen += [] if isinstance(effect.outcome, Indefinite) else [slot.node.seen]
-        if self._next is not None:
-            self._next(slot, effect, at_ns)
 
     def _ordered(self, history: History, machine: Machine[Any, Any]) -> list[Operation]:
         """Return the operations by place, with those unanswered ones that are in the log."""

@@ -4,6 +4,7 @@ from collections import Counter
 
 from concur.effects import Multicast, Send
 from concur.parts.profile import Profile
+from concur.runtime.observer import Observer
 from concur.simulate.hosts import NodeSlot
 from concur.simulate.links import Link, SharedLink
 from concur.simulate.overhead import background, command_bytes
@@ -29,9 +30,9 @@ class _PaddedLink(SharedLink):
 
 def charge_shared_links(world: World, until_ns: int) -> None:
     """From now on, queue messages with their real sizes, and set bandwidth aside for gossip."""
-    earlier, protocol = world.on_transmit, world.protocol
+    protocol = world.protocol
 
-    def charge(slot: NodeSlot, to: str, sent: Send | Multicast, size: int, at_ns: int) -> None:
+    def charge(slot: NodeSlot, to: str, sent: Send | Multicast, size: int, *_rest: int) -> None:
         target, _, link = slot.routes.get(to, (slot, "", None))
         if link is not None and link.shared is not None:
             if not isinstance(link.shared, _PaddedLink):
@@ -40,20 +41,18 @@ def charge_shared_links(world: World, until_ns: int) -> None:
                 link.shared.owed_bytes += command_bytes(world, sent.message, target)
             elif real := protocol.wire_bytes(sent.message):
                 link.shared.owed_bytes += real - size - FRAME_BYTES
-        if earlier is not None:
-            earlier(slot, to, sent, size, at_ns)
 
     def reserve(syncs_a_second_ago: int) -> None:
         syncs = world.count["syncs"]
         taken: Counter[object] = Counter()
         for sites, bytes_per_s, _ in background(world, syncs - syncs_a_second_ago):
             taken[world.network.shared_link(*sites)] += round(bytes_per_s)
-        for key, shared in world.shared_links.items():
+        for key, shared in world.fabric.shared_links.items():
             *_, capacity = key
             shared.bytes_per_s = max(capacity - taken[key], capacity // 100, 1)
         if world.now < until_ns:
             world.at(world.now + 10**9, reserve, syncs)
 
-    world.on_transmit = charge
+    world.attach(Observer.of(on_transmit=charge))
     if not isinstance(protocol, Profile):
         reserve(world.count["syncs"])

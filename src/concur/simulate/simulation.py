@@ -32,6 +32,7 @@ from concur.simulate.anarchy import Anarchy
 from concur.simulate.convergence import check_convergence
 from concur.simulate.costs import DEFAULT, Costs
 from concur.simulate.downtime import Downtime, shortest_outage_ns, shortest_outages_ns
+from concur.simulate.injection import add_twins
 from concur.simulate.liveness import PROPERTY, Liveness
 from concur.simulate.load import Load
 from concur.simulate.metrics import Samples
@@ -302,7 +303,7 @@ class Simulation:
         is_random = isinstance(faults, str) and faults.strip() in RANDOM
         if is_random and not (drawn.core or drawn.lies) and world.serving is None:
             drawn = self._with_liveness_phase(drawn, world)
-        world.add_twins(drawn)
+        add_twins(world, drawn)
         self.schedule_: Schedule = apply_settings(faults, drawn, world, self.replicas)
         self._anarchy = None
         if self.schedule_.lies and isinstance(self.protocol, CrossFaultTolerant):

@@ -129,8 +129,8 @@ class Transport:
     def on_progress(self, t: Transfer) -> None:
         """React to a received packet of `t`, or to the loss of `t`."""
 
-    def send(self, link: Link, size: int, at: int, delivery: Delivery) -> None:
-        """Queue a message of `size` bytes at time `at`, unless the link loses it."""
+    def send(self, link: Link, size: int, at: int, delivery: Delivery) -> int:
+        """Queue a message of `size` bytes at time `at`. Return how many copies the link carries."""
         world = self.world
         if delays_ns := [arrival - at for arrival in link.arrivals(world, at, size)]:
             t = Transfer(self._path(link), size, at, delays_ns, delivery)
@@ -138,6 +138,7 @@ class Transport:
             t.path.transfers.append(t)
             t.path.sent += 1
             world.at(at, self._begin, t)
+        return len(delays_ns)
 
     def is_congested(self, source: str, target: str, stream: bool, topic: str = "") -> bool:
         """Return whether the oldest message between two hosts is overdue, as a real link does."""

@@ -5,26 +5,23 @@ breaks ties in the order of scheduling, so a run is a function of its parameters
 draws come from streams keyed by purpose (`concur._internal.rng`), so removing one fault leaves all
 other draws unchanged.
 
-The world routes messages between hosts, offers the operations with which faults are injected, and
+The world sends messages between hosts, offers the operations with which faults are injected, and
 feeds `Decide` and `Observe` effects to the global properties. `concur.simulate.hosts` runs the
-nodes' steps. Rule numbers refer to docs/contract.md.
+nodes' steps, `fabric` holds the links, and `injection` runs the fault schedule. Whatever watches a
+run is an `Observer`. Rule numbers refer to docs/contract.md.
 """
 
 from collections import Counter
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import TYPE_CHECKING, Any
-
-from msgspec import structs
 
 from concur._internal.gc_pause import gc_paused
 from concur.base import Protocol, checked_properties
 from concur.effects import (
     Complete,
     Decide,
-    Event,
     Invoke,
-    LinkDown,
-    LinkUp,
     Multicast,
     Observe,
     Ok,
@@ -32,25 +29,25 @@ from concur.effects import (
     Send,
     TimerName,
 )
-from concur.errors import BadInput
-from concur.faults.base import Fault
-from concur.faults.catalogue import Lasting
-from concur.faults.lies import Twins, twin_name
+from concur.faults.lies import twin_name
 from concur.faults.schedule import Schedule
 from concur.messages import encode
-from concur.node import SECOND, Config, seconds
+from concur.node import Config
 from concur.parts.membership import OPERATOR, Order
 from concur.parts.switching import SwitchOrder
 from concur.properties import STANDARD, Broken, Property, Violation
 from concur.runtime.addresses import placement, recipients
 from concur.runtime.durable import loses_state
+from concur.runtime.observer import Observer, hooks
 from concur.runtime.tolerance import is_tolerated, tier_hosts, tiers_of
+from concur.simulate import injection
 from concur.simulate.cores import SharedCores
 from concur.simulate.costs import Costs
 from concur.simulate.event_queue import EventQueue
 from concur.simulate.executions import Executions
-from concur.simulate.hosts import Host, NodeSlot
-from concur.simulate.links import Link, SharedLink
+from concur.simulate.fabric import Fabric
+from concur.simulate.hosts import Envelope, Host, NodeSlot
+from concur.simulate.links import Link
 from concur.simulate.networks import Network
 from concur.simulate.transports import TRANSPORTS
 from concur.status import LEADER, OVERLOADED, RECOVERED
@@ -105,8 +102,10 @@ class World:
         `on_complete`, called with (client, op, outcome, time_ns) when an operation ends.
     on_client : callable or None
         Called with (host, up) when a host crashes or restarts.
-    on_fault : callable or None
-        Called whenever a fault has changed a host or a link.
+    fabric : Fabric
+        The links between the hosts, and the faults in force on them.
+    observers : tuple of Observer
+        Those that are attached, in the order in which they are called.
     on_harm : callable or None
         Once a replica is faulty, called with (property, reason, node) for a violated global
         property, which then does not halt the run.
@@ -145,11 +144,9 @@ class World:
         self.violations: list[Violation] = []
         self.completions = on_complete
         self.on_client: Callable[[str, bool], None] | None = None
-        self.on_transmit: Callable[[NodeSlot, str, Send | Multicast, int, int], None] | None = None
-        self.on_observe: Callable[[NodeSlot, Decide | Observe | Complete, int], None] | None = None
-        self.on_fault: Callable[[], None] | None = None
         self.on_harm: Callable[[str, str, str], None] | None = None
-        self.recorder = recorder
+        self._recorder = recorder
+        self._set_observers(())
         self.check_every = check_every
         self.raise_errors = False
         self.crashes = True  # False if none is scheduled: journals need not be kept for replay
@@ -166,18 +163,8 @@ class World:
         self._stale_max = STALE_MIN
         self._halted = False
         self._until = 0
-        self.loss = network.loss
-        self.duplicate = network.duplicate
-        self.reorder = network.reorder
-        self.late_ns = 0
-        self._links: dict[tuple[str, str, bool], Link] = {}
-        self.shared_links: dict[tuple[str, str, int], SharedLink] = {}
+        self.fabric = Fabric(self)
         self.transport = TRANSPORTS[network.transport](self) if network.transport else None
-        self._broken_streams: set[tuple[str, str]] = set()
-        self._blocked: Counter[tuple[str, str]] = Counter()
-        self._extra: Counter[tuple[str, str]] = Counter()
-        self._strays: Counter[str] = Counter()
-        self._stray_ns: Counter[str] = Counter()
         self.lost: set[str] = set()
         self.sick: dict[str, int | None] = {}
         self.leader: str = ""
@@ -186,7 +173,7 @@ class World:
         self.places: dict[str, NodeSlot] = {}
         self.hosts: dict[str, Host] = {}
         self.twins: dict[str, str] = {}
-        self._originals: dict[str, str] = {}  # for the host of each twin, the host that it copies
+        self.originals: dict[str, str] = {}  # for the host of each twin, the host that it copies
         self._orders: list[Order] = []
         self._build(replicas, clients, spares)
         self.node_config = self.config
@@ -223,6 +210,36 @@ class World:
         self.replica_hosts = tuple(
             h.name for h in self.hosts.values() if any(p.role.place != "client" for p in h.places)
         )
+
+    # --- observers ----------------------------------------------------------------------------
+
+    def attach(self, observer: Observer) -> None:
+        """Call the hooks of `observer` from now on, after those of earlier observers."""
+        self._set_observers((*self.observers, observer))
+        if hooks([observer], "on_arrival"):
+            for slot in self.places.values():
+                slot.arrive = self._offer_arrival
+
+    def detach(self, observer: Observer) -> None:
+        """Stop calling the hooks of `observer`, if it is attached."""
+        self._set_observers(tuple([each for each in self.observers if each is not observer]))
+
+    def _set_observers(self, observers: tuple[Observer, ...]) -> None:
+        """Look up the frequent hooks once, so that those without an override cost nothing."""
+        self.observers = observers
+        self._transmit_hooks = hooks(observers, "on_transmit")
+        self._effect_hooks = hooks(observers, "on_effect")
+        self.step_hooks = hooks(observers, "on_step")
+        if self._recorder is not None:  # last, because it raises where a replay stops
+            self.step_hooks += (partial(self._recorder.step, self),)
+
+    def _offer_arrival(self, envelope: Envelope) -> None:
+        if not any(observer.on_arrival(envelope) for observer in self.observers):
+            envelope[0].receive(envelope)
+
+    def _fault_changed(self) -> None:
+        for observer in self.observers:
+            observer.on_change()
 
     # --- time ---------------------------------------------------------------------------------
 
@@ -285,7 +302,7 @@ class World:
     def start(self) -> None:
         """Start all nodes for the first time."""
         for host in self.hosts.values():
-            if host.name not in self._originals:
+            if host.name not in self.originals:
                 host.start("new")
 
     def invoke(self, client: str, op: int, body: bytes) -> None:
@@ -308,13 +325,13 @@ class World:
         """Send a message of `size` bytes to the address `to` at time `at`."""
         if self.twins:
             for instance in self.instances(slot, to):
-                self._transmit(slot, instance, effect, size, at)
-                if self.on_transmit is not None:
-                    self.on_transmit(slot, instance, effect, size, at)
+                copies = self._transmit(slot, instance, effect, size, at)
+                for hook in self._transmit_hooks:
+                    hook(slot, instance, effect, size, at, copies)
             return
-        self._transmit(slot, to, effect, size, at)
-        if self.on_transmit is not None:
-            self.on_transmit(slot, to, effect, size, at)
+        copies = self._transmit(slot, to, effect, size, at)
+        for hook in self._transmit_hooks:
+            hook(slot, to, effect, size, at, copies)
 
     def instances(self, sender: NodeSlot, to: str) -> tuple[str, ...]:
         """Return where a message for `to` goes: to that node and its twin, but within a host
@@ -329,14 +346,15 @@ class World:
 
     def _transmit(
         self, slot: NodeSlot, to: str, effect: Send | Multicast, size: int, at: int
-    ) -> None:
+    ) -> int:
+        """Schedule the arrivals of a message, and return their number."""
         try:
             target, below, link = slot.routes[to]
         except KeyError:
             route = self._route(slot, to)
             if route is None:
                 self.count["dropped: no such node"] += 1
-                return
+                return 0
             target, below, link = route
         self.messages_sent += 1
         self.bytes_sent += size
@@ -345,7 +363,7 @@ class World:
         envelope = (target, effect.message, size, source, below)
         if link is None:  # within a host: reliable, ordered and instant (rule 15)
             self.at(at, target.arrive, envelope)
-            return
+            return 1
         link.sent_bytes += size
         link.sent_messages += 1
         if link.plain:
@@ -356,11 +374,13 @@ class World:
             draw = next(link.draws)
             delay = link.table[draw & 1023]
             self.at(at + delay, target.arrive, envelope)
-        elif self.transport is not None:
-            self.transport.send(link, size, at, (link.deliver, (envelope, link.epoch)))
-        else:
-            for arrival in link.arrivals(self, at, size):
-                self.at(arrival, link.deliver, (envelope, link.epoch))
+            return 1
+        if self.transport is not None:
+            return self.transport.send(link, size, at, (link.deliver, (envelope, link.epoch)))
+        arrivals = link.arrivals(self, at, size)
+        for arrival in arrivals:
+            self.at(arrival, link.deliver, (envelope, link.epoch))
+        return len(arrivals)
 
     def _route(self, slot: NodeSlot, to: str) -> Route | None:
         name, _, below = to.partition("/")
@@ -375,141 +395,30 @@ class World:
 
     def link(self, source: str, target: str, stream: bool) -> Link:
         """Return the stream or datagram link from one host to another, creating it if needed."""
-        key = (source, target, stream)
-        link = self._links.get(key)
-        if link is None:
-            ends = self.hosts[source], self.hosts[target]
-            halfway = "switch" in (ends[0].kind, ends[1].kind)
-            table = self.network.delays(ends[0].region, ends[1].region, halfway=halfway)
-            link = Link(self.seed, source, target, stream, table, self.network)
-            if shared := self.network.shared_link(ends[0].region, ends[1].region):
-                link.shared = self.shared_links.setdefault(shared, SharedLink(*shared))
-            self._links[key] = link
-            self._configure(link)
-            crashed = ends[1].epoch and not ends[1].up
-            if stream and (crashed or link.blocked or self._blocked[target, source]):
-                self.break_stream(link)  # the first attempt to connect fails
-        return link
+        return self.fabric.link(source, target, stream)
 
-    def _configure(self, link: Link) -> None:
-        """Apply the currently active faults to a link."""
-        link.blocked, link.extra_ns, reorder, late_ns = self.faults_between(
-            link.source, link.target
-        )
-        link.configure(self.loss, self.duplicate, reorder, late_ns)
-        if self.transport is not None:
-            link.plain = False
-
-    def faults_between(self, source: str, target: str) -> tuple[bool, int, float, int]:
-        """Return whether a link is blocked, its extra delay, its reordering rate, and how late
-        that may make a message.
-        """
-        reorder = min(1.0, self.reorder + self._strays[source] / 100)
-        late_ns = self.late_ns + self._stray_ns[source]
-        return self._blocked[source, target] > 0, self._extra[source, target], reorder, late_ns
-
-    def _fault_changed(self) -> None:
-        if self.on_fault is not None:
-            self.on_fault()
+    # --- faults on links; `FaultTarget` documents them ----------------------------------------
 
     def block(self, pairs: Iterable[tuple[str, str]]) -> None:
         """Drop all messages from the first host of each pair to the second. Calls nest."""
-        for source, target in pairs:
-            self._blocked[source, target] += 1
-            if self._blocked[source, target] == 1:
-                self._set_blocked(source, target)
+        self.fabric.add_blocks(list(pairs), 1)
         self._fault_changed()
 
     def unblock(self, pairs: Iterable[tuple[str, str]]) -> None:
         """Undo one call of `block` for each pair."""
-        for source, target in pairs:
-            self._blocked[source, target] -= 1
-            if self._blocked[source, target] == 0:
-                self._set_blocked(source, target)
+        self.fabric.add_blocks(list(pairs), -1)
         self._fault_changed()
 
-    def _set_blocked(self, source: str, target: str) -> None:
-        for stream in (False, True):
-            link = self._links.get((source, target, stream))
-            if link is not None:
-                self._configure(link)
-        # A connection needs both directions, even if only one end has sent anything.
-        link = self._links.get((source, target, True)) or self._links.get((target, source, True))
-        if link is not None:
-            self.break_stream(link)
-
-    def break_stream(self, link: Link) -> None:
-        """Drop the messages in flight on a stream link (rule 17).
-
-        If the connection has gone up or down, both ends receive `LinkUp` or `LinkDown`, once for
-        the two directions together.
-        """
-        link.epoch += 1
-        pair = min(link.source, link.target), max(link.source, link.target)
-        up = all(self.hosts[end].up for end in pair) and not (
-            self._blocked[pair] or self._blocked[pair[::-1]]
-        )
-        if up != (pair in self._broken_streams):
-            return
-        self._broken_streams ^= {pair}
-        self._notify_link(link.source, link.target, up=up)
-        self._notify_link(link.target, link.source, up=up)
-
-    def _notify_link(self, here: str, there: str, *, up: bool) -> None:
-        if there in self._originals:  # no node knows that address
-            return
-        for slot in self.hosts[here].places:
-            for peer in self.hosts[there].places:
-                if slot.stream:
-                    event: Event = LinkUp(peer.id) if up else LinkDown(peer.id)
-                    self.at(self.now, slot.arrive, slot.envelope(event))
-
-    def streams_of(self, host: str) -> None:
-        """Reset the stream links of a host that has just crashed or restarted.
-
-        A restarted host has no record of its links, so it receives `LinkDown` for those that are
-        still broken.
-        """
-        for link in tuple(self._links.values()):
-            if link.stream and host in (link.source, link.target) and not link.blocked:
-                self.break_stream(link)
-        if self.hosts[host].up:
-            for one, other in sorted(self._broken_streams):
-                if host in (one, other):
-                    self._notify_link(host, other if host == one else one, up=False)
-
     def add_rates(self, loss: float, duplicate: float, reorder: float, late_ns: int = 0) -> None:
-        """Add to the probabilities with which all links lose, duplicate and reorder messages.
-
-        Duplicated and reordered messages arrive up to `late_ns` later than they otherwise would.
-        """
-        self.loss = round(self.loss + loss, 9)
-        self.duplicate = round(self.duplicate + duplicate, 9)
-        self.reorder = round(self.reorder + reorder, 9)
-        self.late_ns += late_ns
-        for link in self._links.values():
-            self._configure(link)
+        self.fabric.add_rates(loss, duplicate, reorder, late_ns)
         self._fault_changed()
 
     def add_delay(self, pairs: Iterable[tuple[str, str]], extra_ns: int) -> None:
-        """Add `extra_ns` to the delay from the first host of each pair to the second."""
-        if extra_ns > 0:
-            self.count["slow links"] += 1
-        for source, target in pairs:
-            self._extra[source, target] += extra_ns
-            for stream in (False, True):
-                link = self._links.get((source, target, stream))
-                if link is not None:
-                    self._configure(link)
+        self.fabric.add_delay(pairs, extra_ns)
         self._fault_changed()
 
     def add_strays(self, host: str, percent: int, late_ns: int) -> None:
-        """Delay another `percent` of a host's messages, by up to another `late_ns`."""
-        self._strays[host] += percent
-        self._stray_ns[host] += late_ns
-        for link in self._links.values():
-            if link.source == host:
-                self._configure(link)
+        self.fabric.add_strays(host, percent, late_ns)
         self._fault_changed()
 
     # --- faults on hosts ----------------------------------------------------------------------
@@ -538,11 +447,13 @@ class World:
         if done and self.on_client is not None:
             self.on_client(host, False)
         self._fault_changed()
+        for observer in self.observers if done else ():
+            observer.on_crash(host, torn, wiped)
         return done
 
     def restart(self, host: str, *, wiped: bool = False) -> bool:
         """Restart a crashed host, with an empty disk if `wiped`. Return False if it was up."""
-        if host in self._originals and host not in self.twins.values():
+        if host in self.originals and host not in self.twins.values():
             return False  # a twin runs only while its fault lasts
         self.hosts[host].tear = False
         done = self.hosts[host].start("wiped" if wiped else "restart")
@@ -566,30 +477,15 @@ class World:
         self.hosts[host].faulty = True
         self._fault_changed()
 
-    def add_twins(self, schedule: "Schedule") -> None:
-        """Create the hosts of a schedule's twins, which are down until their faults begin."""
-        for fault in schedule.faults:
-            if not isinstance(fault, Twins) or twin_name(fault.host) in self.hosts:
-                continue
-            if self.serving is not None:
-                raise BadInput("faults: twins, expected costs without a gateway or thrifty sending")
-            original, name = self.hosts[fault.host], twin_name(fault.host)
-            host = self.hosts[name] = Host(self, name, original.region, original.kind)
-            host.faulty, self._originals[name] = True, fault.host
-            for one in original.places:
-                slot = NodeSlot(host, twin_name(one.id), one.role, self.costs.of(one.role.cost))
-                slot.address, self.places[slot.id] = one.id, slot
-                host.places.append(slot)
-
     def start_twin(self, host: str) -> bool:
-        """Start a copy of a running host, after `add_twins`. Return False if it has one."""
+        """Start a copy of a running host, after `apply`. Return False if it has one."""
         if host in self.twins:
             return False
         twin = self.hosts[twin_name(host)]
         self.mark_faulty(host)
         twin.resume(*self.capture(host))
         self.twins.update({slot.address: slot.id for slot in twin.places})
-        self.streams_of(twin.name)
+        self.fabric.reset_streams(twin.name)
         self.count["twins"] += 1
         return True
 
@@ -607,27 +503,13 @@ class World:
         """Mark a host faulty, and let it run on from a captured state, even if it is down."""
         self.mark_faulty(host)
         self.hosts[host].resume(*captured)
-        self.streams_of(host)
+        self.fabric.reset_streams(host)
         self.count["lost logs"] += 1
+        for observer in self.observers:
+            observer.on_roll_back(host)
 
     def alter(self, host: str, change: Callable[[dict[Any, Any]], dict[Any, Any]]) -> bool:
-        """Overwrite fields of a running host's nodes; see `concur.faults.base.FaultTarget`."""
-        captured, durable, altered = self.capture(host), self.protocol.tags.durable, False
-        for root, *_ in captured[1]:
-            for node in root.with_descendants():
-                names = node.durable_ if durable else node.fields_
-                for name, value in change({name: getattr(node, name) for name in names}).items():
-                    setattr(node, name, value)
-                    altered = True
-        if not altered:
-            return False
-        self.mark_faulty(host)
-        self.hosts[host].resume(*captured)
-        self.count["corrupted logs"] += 1
-        if durable:
-            self.crash(host)
-            self.restart(host)
-        return True
+        return injection.alter(self, host, change)
 
     def order(self, order: Order) -> bool:
         """Submit an admin command to the operator node. Return False if none is running."""
@@ -649,6 +531,8 @@ class World:
         """Stop a host's CPU for `for_ns`."""
         self.hosts[host].pause(for_ns)
         self._fault_changed()
+        for observer in self.observers:
+            observer.on_pause(host, for_ns)
 
     def add_slowness(self, host: str, cpu: int, disk: int) -> None:
         """Add to the factors by which a host's CPU and disk are slowed down."""
@@ -664,6 +548,8 @@ class World:
         """Step a host's wall clock by `offset_ns`, and add `drift_ppm` to its clock rate."""
         self.hosts[host].shift_clock(offset_ns, drift_ppm)
         self.count["clock faults"] += 1
+        for observer in self.observers:
+            observer.on_clock_shift(host, offset_ns, drift_ppm)
 
     def all_hosts(self) -> tuple[str, ...]:
         return tuple(self.hosts)
@@ -683,51 +569,16 @@ class World:
         longest = max([delay[a][b] + delay[b][a] for a in servers for b in all_regions])
         return longest + self.costs.disk.sync_ns
 
-    def apply(self, schedule: "Schedule") -> None:
+    def apply(self, schedule: Schedule) -> None:
         """Schedule the start and end of every fault. All but the lasting end by `heal_at_s`."""
-        self.add_twins(schedule)
-        heal = seconds(schedule.heal_at_s)
-        self.tolerance = schedule.tolerance(self.protocol, len(self.config.members))
-        for fault in schedule.faults:
-            begin = seconds(fault.at_s)
-            if begin >= heal or isinstance(fault, Lasting):
-                continue
-            end = begin + seconds(fault.for_s)
-            if not fault.for_s or end >= heal:
-                end = heal - 1
-                fault = structs.replace(fault, for_s=(end - begin) / SECOND)
-            self.at(begin, self._begin, (fault, end))
-        self.at(heal, self._heal, schedule.core)
-        for fault in schedule.lasting:
-            self.at(seconds(fault.at_s), self._begin, (fault, 1 << 62))  # it never ends
-
-    def _begin(self, argument: "tuple[Fault, int]") -> None:
-        fault, end = argument
-        begun = fault.begin(self)
-        if begun is None:
-            self.count[f"withheld: {type(fault).__name__}"] += 1
-        else:
-            self.count[f"fault: {type(fault).__name__}"] += 1
-            self.at(end, self._end, (fault, begun))
-
-    def _end(self, argument: "tuple[Fault, object]") -> None:
-        fault, begun = argument
-        fault.end(self, begun)
-
-    def _heal(self, core: tuple[str, ...]) -> None:
-        """Restart the replicas in `core` (all, if it is empty), and crash the others for good."""
-        for host in self.replica_hosts:
-            if core and host not in core:
-                self.crash(host)
-            else:
-                self.restart(host)
+        injection.apply(self, schedule)
 
     # --- properties and the history ---------------------------------------------------------------
 
     def observe(self, slot: NodeSlot, effect: Decide | Observe | Complete, at: int) -> None:
         """Pass a visible effect to the global properties, or a `Complete` to the history."""
-        if self.on_observe is not None:
-            self.on_observe(slot, effect, at)
+        for hook in self._effect_hooks:
+            hook(slot, effect, at)
         if type(effect) is Complete:
             if slot.role.name == OPERATOR.name:
                 order = self._orders[effect.op - 1]
@@ -743,7 +594,7 @@ class World:
         if type(effect) is Observe:
             self.count[effect.name] += 1
             if effect.name == LEADER:
-                self.leader = self._originals.get(slot.host.name, slot.host.name)
+                self.leader = self.originals.get(slot.host.name, slot.host.name)
             elif effect.name == OVERLOADED:
                 self.overloaded_ns = at
             elif effect.name == RECOVERED and slot.host.name in self.lost:
@@ -781,7 +632,7 @@ class World:
 
     def links(self) -> list[Link]:
         """Return the links that have been used."""
-        return list(self._links.values())
+        return list(self.fabric.links.values())
 
     def cpu_ns(self) -> int:
         """Return the CPU time used by all hosts except clients."""

@@ -14,6 +14,7 @@ from concur.embedded.objects.worker import Worker
 from concur.embedded.simulated.loop import VirtualLoop
 from concur.machines import Batch
 from concur.runtime.committed import committed_of
+from concur.runtime.observer import Observer
 from concur.serve.replica.direct import ReadServer
 from concur.simulate.hosts import NodeSlot, Task
 from concur.simulate.world import World
@@ -34,7 +35,7 @@ class Reads:
         self._numbers = itertools.count()
         self._draws = Stream(world.seed, "local reads")
         self.receivers: dict[str, Callable[[Any], object]] = {}
-        world.on_observe = self._on_observe
+        world.attach(Observer.of(on_effect=self._on_observe))
 
     def send(self, client: str, replica: str, request: Any) -> bool:
         """Send `request`, and return whether the link to `replica` is up."""
@@ -45,7 +46,7 @@ class Reads:
     def _transmit(self, source: str, target: str, deliver: Callable[[], Any]) -> bool:
         world = self._world
         link = world.link(source, target, False)
-        if not link.blocked and not self._draws.chance(world.loss):
+        if not link.blocked and not self._draws.chance(world.fabric.loss):
             delay_ns = self._draws.choice(link.table) + link.extra_ns
             world.at(world.now + delay_ns, lambda _: deliver())
         return not link.blocked

@@ -36,5 +36,5 @@ def lesson(name: str) -> "Exploration":
     if name not in NAMES:
         raise BadInput(f"lesson {name!r}: expected one of {', '.join(NAMES)}")
     run: Exploration = getattr(scripts, name.replace("-", "_"))()
-    run._cursor = run._notes[0][0]
+    run._branch.cursor = run._branch.notes[0][0]
     return run

@@ -1,0 +1,176 @@
+"""A run, with the place where its page opens and the place where its script has got to."""
+
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+from concur.base import import_name
+from concur.diagrams.recording import Frame
+from concur.errors import BadInput
+from concur.explorer import files
+from concur.explorer.actions import Action
+from concur.explorer.runs import (
+    FileRun,
+    LiveRun,
+    Run,
+    TraceChanged,
+    TracedRun,
+)
+from concur.explorer.windows import WINDOW, Abridged, Json, window
+
+
+class Branch:
+    """`cursor` is the frame at which the page opens. `notes` has the explanations, by frame."""
+
+    def __init__(self, run: Run, cursor: int, notice: str = "") -> None:
+        self.run, self.cursor, self.notice = run, cursor, notice
+        self.title = ""
+        self.notes: list[tuple[int, str]] = []
+        # The frames, time and actions of the script so far. A page looks ahead, or goes back.
+        self.end = self._end_ns = self._end_actions = 0
+        if isinstance(run, LiveRun):
+            self._stop_at(cursor)
+
+    def _stop_at(self, index: int) -> None:
+        self.end, self._end_ns = index + 1, self.frame(index).time_ns
+        self._end_actions = self.actions_until(index)
+
+    def checked(self, use: Callable[[Run], Any]) -> Any:
+        """Return `use(run)`. A trace whose run turns out to differ is then read from its file."""
+        try:
+            return use(self.run)
+        except TraceChanged as changed:
+            run = self.run
+            assert isinstance(run, TracedRun)
+            assert run.path is not None
+            self.run = FileRun(run.path, run.header)
+            self.notice = from_file(f"Its run has changed from step {changed} on")
+            return use(self.run)
+
+    def frame(self, index: int) -> Frame:
+        self.checked(lambda run: run.reach(index, index + 1))
+        timeline = self.run.timeline
+        if not 0 <= index < timeline.count:
+            raise BadInput(f"frame {index}: the run has {timeline.count}")
+        return timeline.frames[index - timeline.first]
+
+    def live(self) -> LiveRun:
+        """Return the run, stopped at the end of the script."""
+        run = self.run
+        if not isinstance(run, LiveRun):
+            raise BadInput("only a run that began from protocols can be scripted")
+        if (run.now_ns, len(run.actions)) != (self._end_ns, self._end_actions):
+            run = self.run = run.with_actions(run.actions[: self._end_actions])
+            self.advance(run, self._end_ns)
+        return run
+
+    def advance(self, run: LiveRun, time_ns: int) -> None:
+        run.wait_until(time_ns)
+        self.end, self._end_ns, run.timeline.done = run.timeline.count, run.now_ns, False
+        self._end_actions = len(run.applied)
+
+    def actions_until(self, index: int) -> int:
+        """Return how many actions have been tried up to the frame `index`."""
+        firsts = [
+            at for at, f in enumerate(self.run.applied) if isinstance(f, Frame) and f.index <= index
+        ]
+        return firsts[-1] + 1 if firsts else 0
+
+    def last(self) -> int:
+        """Run to the end of the script, or of a trace, and return the index of that frame."""
+        end = self.end or 1 << 60
+        self.checked(lambda run: run.reach(end - 1, end))
+        return min(end, self.run.timeline.count) - 1
+
+    def act(self, action: Action) -> None:
+        """Append `action` to the script. Raises BadInput, and then changes nothing."""
+        action.check_details()
+        run = self.live()
+        action = msgspec.structs.replace(action, at_ns=run.now_ns)
+        run.actions = [*run.actions[: len(run.applied)], action]
+        self.advance(run, run.now_ns)
+        if isinstance(problem := run.applied[-1], str):
+            run.actions, run.applied = run.actions[:-1], run.applied[:-1]
+            self._end_actions -= 1
+            raise BadInput(problem)
+
+    def results(self, side: int) -> list[tuple[str, str, str]]:
+        """Return (client, command, outcome) for each operation of the script."""
+        last, recording = self.last(), self.run.timeline.recordings[side]
+        if self.run.timeline.first and not recording.keeps_operations:
+            raise BadInput("the trace is too long to list its operations")
+        renderer = Abridged(recording.machine)
+        return [
+            (op.client, renderer.body(op.body), renderer.outcome(op.outcome) if ended else "")
+            for op in recording.operations
+            if 0 <= op.began.index <= last
+            for ended in [op.ended is not None and op.ended.index <= last]
+        ]
+
+    # --- for the page -----------------------------------------------------------------------------
+
+    def window(self, number: int, end: int | None = None) -> Json:
+        found: Json = self.checked(lambda run: window(run, number, end))
+        return found | {"notice": self.notice}
+
+    def describe(self) -> Json:
+        """Return what the page needs besides windows."""
+        self.frame(self.cursor)
+        run, recordings = self.run, self.run.timeline.recordings
+        names = " and ".join(dict.fromkeys(each.title for each in recordings))
+        where = f" on {run.setup.network.label}" if isinstance(run, LiveRun) else ""
+        return {
+            "title": self.title or f"{names}{where}", "cursor": self.cursor, "size": WINDOW,
+            "notes": self.notes, "fixed": run.why_fixed, "timed": run.is_timed,
+            "sends": isinstance(run, LiveRun),
+            "sides": [{"title": title, "nodes": list(each.places.values())}
+                      for title, each in zip(self.titles, recordings, strict=True)],
+        }  # fmt: skip
+
+    @property
+    def titles(self) -> list[str]:
+        """The name of each protocol, with the parameters that tell two of a kind apart."""
+        titles = [each.title for each in self.run.timeline.recordings]
+        if len(set(titles)) == len(titles):
+            return titles
+        assert isinstance(self.run, LiveRun)
+        one, other = (each.get_params(deep=False) for each in self.run.setup.protocols)
+        differing = [name for name in one if one[name] != other.get(name)]
+        return [
+            " ".join([titles[0], *(f"{name}={values.get(name)}" for name in differing)])
+            + ("" if differing else f" ({side})")
+            for side, values in (("left", one), ("right", other))
+        ]
+
+    def fork(self, index: int, action: Action) -> "Branch":
+        """Return the run that is this one up to the frame `index`, followed by `action`."""
+        action.check_details()
+        action = msgspec.structs.replace(action, at_ns=self.frame(index).time_ns)
+        run = self.run.with_actions([*self.run.actions[: self.actions_until(index)], action])
+        run.perform()
+        frame = run.applied[-1] if len(run.applied) == len(run.actions) else "the run has ended"
+        if isinstance(frame, str):
+            raise BadInput(frame)
+        branch = Branch(run, frame.index)
+        branch.title, branch.notes = self.title, [n for n in self.notes if n[0] <= index]
+        return branch
+
+    def export(self, index: int, as_test: bool) -> str:
+        """Return the text of a file, or of a pytest test, that ends at the frame `index`."""
+        text = files.dumps(self.run, self.frame(index))
+        if not as_test:
+            return text
+        run = self.run
+        if isinstance(run, LiveRun):
+            self._stop_at(index)
+        chosen = (
+            run.setup.protocols if isinstance(run, LiveRun) else [getattr(run, "protocol", None)]
+        )
+        own = [name for each in chosen if each and ":" in (name := import_name(each))]
+        sides = range(len(run.timeline.recordings)) if isinstance(run, LiveRun) else ()
+        return files.as_test(text, own, [self.results(side) for side in sides])
+
+
+def from_file(why: str) -> str:
+    return f"{why}, so the trace is shown from its file, without the state of nodes."

@@ -1,0 +1,95 @@
+"""Run a fault schedule in a world, and prepare the faults in which a replica lies."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from msgspec import structs
+
+from concur.errors import BadInput
+from concur.faults.base import Fault
+from concur.faults.catalogue import Lasting
+from concur.faults.lies import Twins, twin_name
+from concur.faults.schedule import Schedule
+from concur.node import SECOND, seconds
+from concur.simulate.hosts import Host, NodeSlot
+
+if TYPE_CHECKING:
+    from concur.simulate.world import World
+
+
+def apply(world: "World", schedule: Schedule) -> None:
+    """Schedule the start and end of every fault. All but the lasting end by `heal_at_s`."""
+    add_twins(world, schedule)
+    heal = seconds(schedule.heal_at_s)
+    world.tolerance = schedule.tolerance(world.protocol, len(world.config.members))
+    for fault in schedule.faults:
+        begin = seconds(fault.at_s)
+        if begin >= heal or isinstance(fault, Lasting):
+            continue
+        end = begin + seconds(fault.for_s)
+        if not fault.for_s or end >= heal:
+            end = heal - 1
+            fault = structs.replace(fault, for_s=(end - begin) / SECOND)
+        world.at(begin, partial(_begin, world, fault), end)
+    world.at(heal, partial(_heal, world), schedule.core)
+    for fault in schedule.lasting:
+        world.at(seconds(fault.at_s), partial(_begin, world, fault), 1 << 62)  # it never ends
+
+
+def _begin(world: "World", fault: Fault, end_ns: int) -> None:
+    for observer in world.observers:
+        observer.on_fault(fault)
+    begun = fault.begin(world)
+    if begun is None:
+        world.count[f"withheld: {type(fault).__name__}"] += 1
+        return
+    world.count[f"fault: {type(fault).__name__}"] += 1
+    world.at(end_ns, partial(fault.end, world), begun)
+    for observer in world.observers:
+        observer.on_fault_begun(fault, end_ns)
+
+
+def _heal(world: "World", core: tuple[str, ...]) -> None:
+    """Restart the replicas in `core` (all, if it is empty), and crash the others for good."""
+    for host in world.replica_hosts:
+        if core and host not in core:
+            world.crash(host)
+        else:
+            world.restart(host)
+
+
+def add_twins(world: "World", schedule: Schedule) -> None:
+    """Create the hosts of a schedule's twins, which are down until their faults begin."""
+    for fault in schedule.faults:
+        if not isinstance(fault, Twins) or twin_name(fault.host) in world.hosts:
+            continue
+        if world.serving is not None:
+            raise BadInput("faults: twins, expected costs without a gateway or thrifty sending")
+        original, name = world.hosts[fault.host], twin_name(fault.host)
+        host = world.hosts[name] = Host(world, name, original.region, original.kind)
+        host.faulty, world.originals[name] = True, fault.host
+        for one in original.places:
+            slot = NodeSlot(host, twin_name(one.id), one.role, world.costs.of(one.role.cost))
+            slot.address, world.places[slot.id] = one.id, slot
+            host.places.append(slot)
+
+
+def alter(world: "World", host: str, change: Callable[[dict[Any, Any]], dict[Any, Any]]) -> bool:
+    """Overwrite fields of a running host's nodes; see `concur.faults.base.FaultTarget`."""
+    captured, durable, altered = world.capture(host), world.protocol.tags.durable, False
+    for root, *_ in captured[1]:
+        for node in root.with_descendants():
+            names = node.durable_ if durable else node.fields_
+            for name, value in change({name: getattr(node, name) for name in names}).items():
+                setattr(node, name, value)
+                altered = True
+    if not altered:
+        return False
+    world.mark_faulty(host)
+    world.hosts[host].resume(*captured)
+    world.count["corrupted logs"] += 1
+    if durable:
+        world.crash(host)
+        world.restart(host)
+    return True
