@@ -341,6 +341,8 @@ class Protocol(_Described):
     situations: ClassVar[tuple[str, ...]] = ()
     """What should happen in some run of a campaign: names that nodes pass to `observe`, or handlers
     such as "Replica on Prepare". A campaign lists those that never did."""
+    ballot_field: ClassVar[str] = ""
+    """The field that holds a server's term, ballot or view, which `concur explore` shows."""
     later_parameters: ClassVar[tuple[str, ...]] = ()
     """The parameters that clients of an earlier release do not know (docs/guides/upgrades.md)."""
     safe_to_differ: ClassVar[tuple[str, ...]] = ()
@@ -435,7 +437,7 @@ class Protocol(_Described):
     def describe_state(self, node: Any, /) -> "Iterable[Cell] | None":
         """Return the cells that `concur explore` shows for the server `node`, the newest last.
 
-        By default, or after None, it shows the node's log or else its latest decisions.
+        By default, or after None, it shows the node's durable fields, and its log or decisions.
         """
         return None
 

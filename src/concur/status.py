@@ -69,11 +69,17 @@ class Cell(NamedTuple):
         The explorer shows the commands within it, or else the value itself.
     committed : bool or None
         Whether the replica knows it to be committed. None where that has no meaning.
+    ballot : object, optional
+        The term or ballot of the entry, which gives the box its colour.
+    after : tuple of str
+        The labels of the cells that this one depends on. An arrow leads to each.
     """
 
     label: str
     value: Any
     committed: bool | None = None
+    ballot: Any = None
+    after: tuple[str, ...] = ()
 
 
 def status_problem(replica: Any) -> str:

@@ -8,18 +8,20 @@ from random import Random
 
 import pytest
 
-from concur.effects import Definite, Ok
+from concur.effects import Definite, Deliver, Ok
 from concur.errors import BadInput
 from concur.explorer import Exploration, exploration, runs, timeline
 from concur.explorer.actions import DETAILS, Action
-from concur.explorer.lessons.models import LastWriterWins
+from concur.explorer.lessons.models import LastWriterWins, Snapshots
 from concur.explorer.server import Branches, Request
-from concur.explorer.windows import Abridged
+from concur.explorer.text import Abridged
+from concur.logs import Log
 from concur.machines.kv import KeyValue, Put
 from concur.messages import Command, encode
 from concur.protocols import all_protocols
 from concur.protocols.raft import Raft
 from concur.simulate.networks import Network
+from concur.values import Map, Set
 from tests.cli.helpers import concur, concur_json, refused
 from tests.scale import scaled
 
@@ -49,6 +51,7 @@ def trace(tmp_path_factory):
 @pytest.mark.parametrize("kind", all_protocols(), ids=lambda kind: kind.name)
 def test_every_protocol_runs_a_command_and_can_be_shown(kind):
     run = Exploration(kind)
+    assert not kind.ballot_field or any(kind.ballot_field in r.node.fields_ for r in kind().roles())
     run.act("send", "c1", text="put x 1")
     run.wait(5, lambda: run.results()[0][2])
     assert run.results()[0][2].startswith("ok")
@@ -83,6 +86,8 @@ def test_a_held_message_arrives_only_when_released_and_a_dropped_one_never():
         (("fire", "r1"), "not set at r1"), (("pause", "r1"), "positive duration"),
         (("pause", "c1"), "no simulated CPU"), (("heal",), "no such link"),
         (("cut", "r1", "r1"), "two different hosts"), (("drop",), "is lost by now"),
+        (("crash", "r1", "r2"), "takes no peer"), (("drop", "r1"), "takes no node"),
+        (("heal", "", "r1"), "expected a node"), (("open-session", "r1"), "expected a client"),
         (("explode",), "Invalid enum value"),
     ],
 )  # fmt: skip
@@ -267,6 +272,81 @@ def test_a_trace_whose_run_has_changed_is_shown_from_its_file(trace, tmp_path):
 def test_a_stored_exploration_of_format_1_opens():
     run = Exploration.open(DATA / "exploration.json")
     assert [command for _, command, _ in run.results()] == ["put x 1", "get x"]
+
+
+def test_a_stored_exploration_of_format_2_opens():
+    run = Exploration.open(DATA / "exploration-2.json")
+    assert run.results() == [("c1", "put x 1", "ok None")]
+
+
+def test_a_detail_without_effect_is_refused_except_in_a_file():
+    run = started("abd")
+    with pytest.raises(BadInput, match="crash: takes no ms, expected only node"):
+        run.act("crash", "r1", ms=500)
+    with pytest.raises(BadInput, match="takes no text"):
+        Branches(run).answer(Request("act", action=Action("crash", "r1", text="x")))
+    run.act("crash", "r1")
+    text = run._branch.export(run._branch.last(), False)
+    assert not Exploration.loads(text.replace('"crash"', '"crash", "ms": 500')).notice
+
+
+def received(run, first):
+    """Return the sender and type of each message that is shown from the frame `first` on."""
+    frames = [f for f in run._branch.run.timeline.frames if f.index > first]
+    events = [f.event for f in frames if type(f.event) is Deliver and not f.is_housekeeping]
+    return [(event.source, type(event.message).__name__) for event in events]
+
+
+@pytest.mark.parametrize("is_held", [False, True])
+def test_a_chosen_message_is_delivered_next_and_once(is_held):
+    run = Exploration("unreplicated", replicas=3, network="wan-3")
+    run.open_sessions()
+    for client in ("c1", "c2", "c3"):
+        run.act("send", client, text=f"put x {client}")
+    for flight in run.in_flight()[:0:-1]:
+        for kind in ("hold", "deliver")[not is_held :]:
+            run.act(kind, message=flight.number)
+    run.wait(1)
+    senders = [source for source, name in received(run, run._branch.cursor) if name == "Request"]
+    assert (senders, run.in_flight()) == (["c3", "c2", "c1"], [])
+
+
+def test_a_delivery_cannot_overtake_on_a_stream():
+    run = Exploration(Snapshots, replicas=3, network="wan-3")
+    run.wait(5, lambda: len({(f.source, f.to) for f in run.in_flight()}) < len(run.in_flight()))
+    routes = [(f.source, f.to) for f in run.in_flight()]
+    late = [f.number for f in run.in_flight() if routes.count((f.source, f.to)) > 1]
+    with pytest.raises(BadInput, match="a stream keeps its order"):
+        run.act("deliver", message=max(late))
+
+
+@pytest.mark.parametrize(
+    ("protocol", "command", "names"),
+    [("epaxos", "put x 1", "PreAccept PreAcceptOK Commit Request Reply"),
+     ("raft", "get x", "AppendEntries Appended Read Reply")],
+)  # fmt: skip
+def test_only_the_messages_of_a_command_are_shown(protocol, command, names):
+    run = Exploration(protocol, replicas=3)
+    run.open_sessions()
+    run.act("send", "c1", text=command)
+    run.wait(1)
+    shown = [name for _, name in received(run, run._branch.cursor)]
+    assert set(shown) == set(names.split())
+    assert len(shown) <= 8
+
+
+def test_a_change_shows_only_the_part_that_differs():
+    def changes(old, new):
+        return list(Abridged(KeyValue()).differences("f", old, new))
+
+    old, log = Map({at: Put("x", at) for at in range(50)}), Log().append("a")
+    assert changes(old, old.put(3, Put("x", 9))) == [["f[3].value", "3", "9"]]
+    assert changes(log.append("b").append("c"), log.append("d")) == [
+        ["f[2]", "b", "d"],
+        ["f[3]", "c", None],
+    ]
+    assert changes(Set("ab"), Set("bc")) == [["f", "a", None], ["f", None, "c"]]
+    assert changes((1, "r1"), (2, "r3")) == [["f", "(1, r1)", "(2, r3)"]]
 
 
 def test_a_saved_test_passes_and_a_changed_run_is_reported(tmp_path):

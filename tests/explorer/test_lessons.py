@@ -19,7 +19,7 @@ def cells_at(run, note, side=0):
     for frame in window["frames"][: index - window["first"] + 1]:
         for node, view in (frame["scenes"][side] or {"views": {}})["views"].items():
             cells[node] = view.get("cells", cells.get(node))
-    return cells
+    return {node: [cell[:3] for cell in row] for node, row in cells.items()}
 
 
 def outcomes(run, side):

@@ -114,12 +114,32 @@ def test_a_message_is_held_and_a_timer_fired_by_keyboard(page):
     with serving(Exploration("raft", replicas=3)) as server:
         load(page, server.url)
         skip_until(page, "#now", "becomes the leader")
-        page.press(".flights button >> nth=-1", "Enter")
+        page.press(".flights [role=button] >> nth=-1", "Enter")
         page.press("#inspector button:text('Hold')", "Enter")
         expect(page.locator(".flights")).to_contain_text("held")
         page.press(".node.leader", "Enter")
         page.press("#inspector button:text('Fire') >> nth=0", "Enter")
         expect(page.locator("#now")).to_contain_text("is fired early")
+
+
+def test_ballots_dependencies_and_durable_fields_fit_a_small_screen(page):
+    run = Exploration("chain-replication", "epaxos", replicas=3)
+    run.act("send", "c2", text="put x 0")
+    run.act("send", "c1", text="put x 2")
+    run.open_sessions()
+    with serving(run) as server:
+        load(page, server.url)
+        press(page, "#send")
+        press(page, "#skip")
+        press(page, ".deliver >> nth=-1")
+        expect(page.locator("#now")).to_contain_text("receives")
+        for selector in (".ballot", ".durable", ".dependencies path", ".diagram .label"):
+            assert page.locator(selector).count(), selector
+        for diagram in page.locator(".diagram").all():
+            expect(diagram).to_be_in_viewport(ratio=1)
+        assert "Status" not in page.text_content("#sides")
+        page.check("#housekeeping")
+        expect(page.locator("#sides")).to_contain_text("Status")
 
 
 def test_a_counterexample_opens_where_its_property_turns_red(page, tmp_path):

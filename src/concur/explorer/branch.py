@@ -17,7 +17,8 @@ from concur.explorer.runs import (
     TraceChanged,
     TracedRun,
 )
-from concur.explorer.windows import WINDOW, Abridged, Json, window
+from concur.explorer.text import Abridged
+from concur.explorer.windows import WINDOW, Json, window
 
 
 class Branch:

@@ -20,7 +20,8 @@ from concur.explorer.runs import (
     LiveRun,
     Setup,
 )
-from concur.explorer.windows import WINDOW, Abridged, Json
+from concur.explorer.text import Abridged
+from concur.explorer.windows import WINDOW, Json
 from concur.node import SECOND
 from concur.protocols import as_protocol
 from concur.simulate import networks

@@ -1,88 +1,46 @@
 """Turn a timeline into the JSON that the page draws, one window of frames at a time.
 
 A window is complete in itself. It begins `TRAIL` frames early, for the space-time diagram. Its
-first frame has the whole view of every node, and each later one only what has changed.
+first frame has the whole view of every node, and each later one only what has changed. If
+housekeeping is hidden, the diagram reaches further back, so `earlier` has the last other frames.
 """
 
-import re
-from ast import literal_eval
 from itertools import islice
 from typing import Any
 
-import msgspec
-
 from concur import effects
-from concur.diagrams.housekeeping import commands_in
 from concur.diagrams.recording import Flight, Frame, Recording, View, name_of, node_of
 from concur.explorer.runs import Run
+from concur.explorer.text import ABSENT, Abridged, cut
 from concur.logs import Log
 from concur.node import Node
 from concur.parts.reads import QuorumReads
 from concur.status import LEADER, Cell
-from concur.stepping.render import Renderer
-from concur.values import Map, Set
 
 WINDOW, TRAIL = 200, 48
 LOOKAHEAD = 200
 """The frames that are recorded beyond a window, so that its messages have mostly ended."""
-TEXT_MAX, ITEMS_MAX, CELLS_MAX, OPERATIONS_MAX = 600, 8, 8, 8
-_LISTED_MAX = 2000  # a larger collection is not even iterated
-_ESCAPE = r"\\[\\'nrt]|\\x[0-9a-f]{2}"
-_BYTES = rf"""b'(?:[ -&(-\[\]-~]|{_ESCAPE})*'|b"(?:[ !#-\[\]-~]|{_ESCAPE})*\""""
-_COMMAND = re.compile(rf"Command\(session='[^']*', seq=-?\d+, body=({_BYTES})\)")
+CELLS_MAX, OPERATIONS_MAX, CHANGES_MAX = 8, 8, 30
 
 Json = dict[str, Any]
 
 
-class Abridged(Renderer):
-    """Formats only the last items of a long collection, and the start of a long text."""
-
-    def value(self, value: Any) -> str:
-        if isinstance(value, Log) and len(value) > ITEMS_MAX:
-            last = range(value.last_index - ITEMS_MAX + 1, value.last_index + 1)
-            return f"[…; {'; '.join(f'{at}: {self.value(value[at])}' for at in last)}]"
-        if isinstance(value, Map | Set | tuple) and len(value) > ITEMS_MAX:
-            if len(value) > _LISTED_MAX:
-                return f"({len(value):,} items)"
-            kept: Any = list(value.items() if isinstance(value, Map) else value)[-ITEMS_MAX:]
-            shown = Map(kept) if isinstance(value, Map) else tuple(kept)
-            return f"({len(value):,} items, ending) {super().value(shown)}"
-        return _cut(super().value(value))
-
-    def text(self, value: Any) -> str:
-        return _cut(self.value(value))
-
-    def reason(self, text: str) -> str:
-        """Return the text of a violation, with its commands decoded."""
-        return _cut(_COMMAND.sub(lambda found: self.body(literal_eval(found[1])), text[:10_000]))
-
-    def summary(self, value: Any) -> str:
-        """Return the commands within `value`, or else `value` itself, in a few words."""
-        commands = list(islice(commands_in(value), 3))
-        if not commands:
-            is_empty = isinstance(value, msgspec.Struct) or value == ()
-            return (
-                "no-op" if is_empty else _cut(value if type(value) is str else self.text(value), 60)
-            )
-        names = [self.command(each) for each in commands]
-        words = ["session" if name.startswith("open session") else name for name in names]
-        return _cut(", ".join(word.rpartition(" #")[0] or word for word in words), 60)
-
-
-def _cut(text: str, most: int = TEXT_MAX) -> str:
-    return text if len(text) <= most else f"{text[: most - 1]}…"
-
-
-def cells_of(node: Node[Any], view: View) -> list[Cell]:
-    """Return the protocol's own view of a node, or else its log, or else its decisions."""
-    own = node.params.describe_state(node)
-    if own is not None:
-        return list(own)
+def default_cells(node: Node[Any], view: View) -> list[Cell]:
+    """Return the end of a node's log, or else its latest decisions."""
     log = next((each for each in node.state().values() if isinstance(each, Log)), None)
     if log is None or not isinstance(node, QuorumReads):
         return [Cell(str(each.slot), each.command, True) for each in view.decided]
     last = range(max(log.first_index, log.last_index - CELLS_MAX), log.last_index + 1)
     return [Cell(str(at), log[at], at <= node.executed_index()) for at in last]
+
+
+def _fields(kind: type[Node[Any]], state: Any, prefix: str = "") -> dict[str, Any]:
+    """Return the fields in a snapshot of a node, with those of its children."""
+    values, children, _ = state
+    fields = {prefix + name: value for name, value in zip(kind.fields_, values, strict=True)}
+    for name, role, _, _, below in children:
+        fields |= _fields(role, below, f"{prefix}{name}/")
+    return fields
 
 
 class _Side:
@@ -98,41 +56,39 @@ class _Side:
             text = self._texts[id(value)] = self.renderer.text(value)
         return text
 
-    def _fields(self, kind: type[Node[Any]], state: Any, prefix: str = "") -> dict[str, str]:
-        values, children, _ = state
-        fields = {
-            prefix + name: self._text(v) for name, v in zip(kind.fields_, values, strict=True)
-        }
-        for name, role, _, _, below in children:
-            fields |= self._fields(role, below, f"{prefix}{name}/")
-        return fields
-
     def _view(self, id: str, view: View) -> Json:
         timers = [[self.renderer.timer(*key), due] for key, due in view.timers.items()]
         found: Json = {
             "status": view.status, "timers": timers[:50], "paused": view.paused_until_ns,
-            "offset": view.offset_ns, "fields": {}, "was": {}, "cells": [],
+            "offset": view.offset_ns, "fields": {}, "changes": [], "cells": [], "durable": [],
+            "ballot": None,
         }  # fmt: skip
         if view.state is None:
             return found
         twin = self.recording.twins[id]
-        fields = found["fields"] = self._fields(type(twin), view.state)
+        fields = _fields(type(twin), view.state)
         if view.status == "down":
-            found["fields"] = {
-                f"{path}/{name}".lstrip("/"): self._text(value)
-                for (path, name), value in view.disk.items()
-            }
+            fields = {"/".join(key).lstrip("/"): value for key, value in view.disk.items()}
         elif view.before is not None:
-            before = self._fields(type(twin), view.before)
-            found["was"] = {k: before.get(k, "") for k in fields if before.get(k) != fields[k]}
-        if not self.recording.places[id].is_client:
-            twin.restore(view.state)
-            cells = cells_of(twin, view)
-            found["more"] = len(cells) > CELLS_MAX
-            found["cells"] = [
-                [label, self.renderer.summary(value), None if view.status == "down" else committed]
-                for label, value, committed in cells[-CELLS_MAX:]
-            ]
+            before = _fields(type(twin), view.before)
+            for name, value in fields.items():
+                changes = self.renderer.differences(name, before.get(name, ABSENT), value)
+                found["changes"] += islice(changes, CHANGES_MAX)
+        found["fields"] = {name: self._text(value) for name, value in fields.items()}
+        if self.recording.places[id].is_client:
+            return found
+        twin.restore(view.state)
+        if (name := twin.params.ballot_field) in fields:
+            found["ballot"] = [name, self._text(fields[name]), _colour(fields[name])]
+        if (own := twin.params.describe_state(twin)) is None:
+            names = [name for name in twin.durable_ if name in fields]
+            found["durable"] = sorted(names, key=lambda name: fields[name] == twin.defaults_[name])
+        cells = default_cells(twin, view) if own is None else [Cell(*each) for each in own]
+        found["more"] = len(cells) > CELLS_MAX
+        for label, value, committed, ballot, after in cells[-CELLS_MAX:]:
+            committed = None if view.status == "down" else committed
+            text = self.renderer.summary(value)
+            found["cells"].append([label, text, committed, _colour(ballot), after])
         return found
 
     def changes(self, views: dict[str, View]) -> Json:
@@ -160,15 +116,15 @@ class _Side:
             title = f"{node} receives {name_of(event.message)} from {event.source}"
             lines = [self._text(event.message)]
         elif isinstance(event, str):  # as in a trace file
-            title, lines = _cut(f"{node}: {event}", 120), []
+            title, lines = cut(f"{node}: {event}", 120), []
         else:
-            title, lines = _cut(renderer.event(node, event), 120), []
+            title, lines = cut(renderer.event(node, event), 120), []
         for effect in frame.effects[:40]:
             if isinstance(effect, effects.Persist):
                 names = dict.fromkeys(change.field or change.path for change in effect.changes)
                 lines.append(f"persists {', '.join(names)}")
             else:
-                lines += map(_cut, [effect] if type(effect) is str else renderer.effect(effect))
+                lines += map(cut, [effect] if type(effect) is str else renderer.effect(effect))
             if isinstance(effect, effects.Observe) and effect.name == LEADER:
                 mark, title = "leader", f"{title}, and becomes the leader"
             elif isinstance(effect, effects.Complete):
@@ -184,6 +140,7 @@ class _Side:
             "type": flight.name,
             "text": self._text(message), "sent": flight.sent.index, "ended": _index(flight.ended),
             "lost": flight.lost, "held": _index(flight.held), "released": _index(flight.released),
+            "quiet": _is_quiet(flight),
         }  # fmt: skip
 
     def operations(self, low: int, high: int) -> list[Json]:
@@ -192,14 +149,37 @@ class _Side:
         shown = [op for op in earlier[:-OPERATIONS_MAX] if not op.ended or op.ended.index >= low]
         return [
             {
-                "client": op.client, "text": _cut(self.renderer.body(op.body), 80),
+                "client": op.client, "text": cut(self.renderer.body(op.body), 80),
                 "began": op.began.index, "ended": _index(op.ended),
                 "ok": isinstance(op.outcome, effects.Ok),
-                "outcome": op.outcome and _cut(self.renderer.outcome(op.outcome), 160),
+                "outcome": op.outcome and cut(self.renderer.outcome(op.outcome), 160),
                 "ns": op.ended and op.ended.time_ns - op.began.time_ns,
             }
             for op in (*shown, *earlier[-OPERATIONS_MAX:], *begun[len(earlier) :])
         ]  # fmt: skip
+
+
+def _is_quiet(flight: Flight) -> bool:
+    """Return whether a message is housekeeping: it neither has a notable cause nor effect."""
+    matters = flight.ended and not (flight.lost or flight.ended.is_housekeeping)
+    return flight.sent.is_housekeeping and not (matters or flight.held)
+
+
+def _outline(frame: Frame, sides: list[_Side]) -> Json:
+    """Return what the page shows of a frame, apart from the state of nodes."""
+    return sides[frame.side].describe(frame) | {
+        "index": frame.index, "ns": frame.time_ns, "step": frame.step, "side": frame.side,
+        "node": frame.node, "quiet": frame.is_housekeeping,
+    }  # fmt: skip
+
+
+def _colour(ballot: Any) -> int | None:
+    """Return a number for the colour of a ballot. Successive rounds and rival proposers differ."""
+    if isinstance(ballot, tuple):
+        return sum(weight * (_colour(part) or 0) for weight, part in enumerate(ballot, 1))
+    if ballot is None or isinstance(ballot, int):
+        return ballot
+    return sum(repr(ballot).encode())
 
 
 def _index(frame: Frame | None) -> int | None:
@@ -222,21 +202,28 @@ def window(run: Run, number: int, end: int | None = None) -> Json:
             else None
             for at, (side, scene) in enumerate(zip(sides, frame.scenes, strict=True))
         ]
-        where = {"ns": frame.time_ns, "step": frame.step, "side": frame.side, "node": frame.node}
-        frames.append(where | sides[frame.side].describe(frame) | {"scenes": scenes})
+        frames.append(_outline(frame, sides) | {"scenes": scenes})
+    before = islice(reversed(timeline.frames), max(timeline.count - low, 0), None)
+    earlier = [
+        _outline(frame, sides)
+        | {"statuses": [[view.status for view in each.views.values()] for each in frame.scenes]}
+        for frame in islice((each for each in before if not each.is_housekeeping), TRAIL)
+    ][::-1]
+    earliest = earlier[0]["index"] if earlier else low
     return {
-        "number": number, "first": low, "frames": frames, "count": count,
+        "number": number, "first": low, "frames": frames, "earlier": earlier, "count": count,
         "done": timeline.done or count == end,
-        "sides": [_lists(side, low, high) for side in sides],
+        "sides": [_lists(side, earliest, low, high) for side in sides],
     }  # fmt: skip
 
 
-def _lists(side: _Side, low: int, high: int) -> Json:
+def _lists(side: _Side, earliest: int, low: int, high: int) -> Json:
     recording = side.recording
     flights = [
         flight
         for flight in recording.flights
-        if 0 <= flight.sent.index < high and (flight.ended is None or flight.ended.index >= low)
+        if 0 <= flight.sent.index < high and (not flight.ended or flight.ended.index >= earliest)
+        if not flight.ended or flight.ended.index >= low or not _is_quiet(flight)
         if flight.ended or flight.stage != "unknown"
     ]
     findings: list[list[Any]] = [

@@ -379,6 +379,7 @@ class JITPaxos2020(Protocol):
     paper = "kuujo, Just-In-Time Paxos (a TLA+ specification), 2020"
     write_cost = ("1", "N+1")
     replica, client = Replica, Client
+    ballot_field = "view"
     tags = Tags(
         exhibit=True,
         durable=False,

@@ -478,6 +478,7 @@ class Paxos(Protocol):
     paper = "L. Lamport, Paxos Made Simple (2001), section 2"
     write_cost = ("3", "5N-3")
     situations = ("ballot",)
+    ballot_field = "promised"
     tags = Tags(log=False, recovers_wiped=False)
     replica, client = Replica, PaxosClient
 
@@ -517,5 +518,7 @@ class Paxos(Protocol):
             return None
         cells = [Cell("promised", node.promised)] if node.promised != NEVER else []
         if node.vote is not None:
-            cells.append(Cell(f"vote {node.vote.ballot[0]}", node.vote.value, False))
+            cells.append(
+                Cell(f"vote {node.vote.ballot[0]}", node.vote.value, False, node.vote.ballot)
+            )
         return cells if node.chosen is None else [*cells, Cell("chosen", node.chosen, True)]

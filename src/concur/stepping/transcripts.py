@@ -25,6 +25,7 @@ method of `Transcript`.
 
 import difflib
 import os
+import re
 from collections.abc import Iterable
 from functools import lru_cache
 from itertools import pairwise
@@ -433,20 +434,9 @@ def _names(names: str) -> tuple[str, ...]:
 
 def _split(command: str) -> list[str]:
     """Split a command into words. A quoted string is one word and keeps its quotes."""
-    words: list[str] = []
-    word, quoted = "", False
-    for char in command:
-        if char == '"':
-            quoted = not quoted
-        if char.isspace() and not quoted:
-            if word:
-                words.append(word)
-            word = ""
-        else:
-            word += char
-    if quoted:
+    if command.count('"') % 2:
         raise BadInput(f"{command!r}: unclosed quotation mark")
-    return [*words, word] if word else words
+    return re.findall(r'(?:"[^"]*"|[^\s"])+', command)
 
 
 def _number(name: str, text: str) -> int:

@@ -86,12 +86,12 @@ class Ring {
     const isPaused = view.paused > frame.ns && view.status !== "down";
     const sign = view.status === "down" ? "✕" : isPaused ? "‖" : view.status === "leader" ? "★" : "";
     const stepped = frame.side === side.at && frame.node && this.placeOf(frame.node) === place;
-    const text = [place.id, place.role, view.status, isPaused && "paused"].filter(Boolean).join(", ");
+    const text = [place.id, place.role, view.status, view.ballot?.slice(0, 2).join(" "), isPaused && "paused"].filter(Boolean).join(", ");
     const name = (place.label ?? place.id).slice(0, 5);
     const style = `font-size: ${Math.min(11, (3 * r) / Math.max(name.length, 2.8))}px`;
     return svg("g", {
       class: classes("node pick", ["leader", "down"].find((s) => s === view.status), stepped && "stepped"),
-      transform: `translate(${x} ${y})`, ...page.picker(side, { node: place.id }, text),
+      transform: `translate(${x} ${y})`, style: tint(view.ballot?.[2]), ...page.picker(side, { node: place.id }, text),
     },
       svg("title", {}, text),
       page.isSelected(side, { node: place.id }) && svg("circle", { class: "halo", r: r + 5 }),

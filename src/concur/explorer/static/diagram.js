@@ -5,43 +5,74 @@ const MARKS = {
   violation: "⚠",
 };
 const LEGEND = "★ elected  ✓ decides  ● result  ◇ timer  ✕ crash or loss  ▲ fault  ▷ action  ⚠ violation";
-const COLUMNS_MAX = 48, COLUMN_MIN = 13, LEFT = 40;
+const COLUMNS_MAX = 48, COLUMN_MIN = 30, LEFT = 40, LETTER = 5.6;
+
+// The names on the arrows. One that finds no free place is abbreviated, or else left out.
+class Labels {
+  elements = [];
+  taken = [];
+
+  constructor(width) {
+    this.width = width;
+  }
+
+  add({ type, sent }, x1, y1, x2, y2) {
+    if (this.taken.some((other) => other.type === type && other.sent === sent)) return; // a broadcast
+    for (const text of [type, lookOf(type).short]) {
+      const half = (text.length * LETTER) / 2;
+      const spot = [0.5, 0.65, 0.35, 0.8, 0.2]
+        .map((part) => ({ x: x1 + (x2 - x1) * part, y: y1 + (y2 - y1) * part, half }))
+        .find(({ x, y }) => x - half > LEFT && x + half < this.width &&
+          this.taken.every((other) => Math.abs(other.x - x) > other.half + half + 4 || Math.abs(other.y - y) > 11));
+      if (!spot) continue;
+      this.taken.push({ ...spot, type, sent });
+      this.elements.push(svg("text", { class: "label", style: lookOf(type).style, x: spot.x, y: spot.y }, text));
+      return;
+    }
+  }
+}
 
 function diagram(moment, side, page, width) {
   const [places, placeOf] = placesOf(side);
-  const lane = places.length > 12 ? 14 : 17;
-  const height = (places.length + 1) * lane;
+  const lane = Math.max(10, Math.min(32, (innerHeight * (width > 760 ? 0.3 : 0.2)) / (places.length + 1)));
+  const height = (places.length + 0.7) * lane;
   const columns = Math.max(8, Math.min(COLUMNS_MAX, Math.floor((width - LEFT) / COLUMN_MIN)));
   const { index } = moment;
-  const start = Math.max(index - columns + 1, moment.first);
-  const column = (width - LEFT - 8) / columns;
-  const x = (at) => LEFT + (at - start + 0.5) * column;
+  const frames = moment.trail.filter((frame) => frame.side === side.at).slice(-columns);
+  const start = frames[0]?.index ?? index;
+  const column = (width - LEFT - 40) / Math.max(frames.length, columns / 2);
+  // A frame that is not drawn lies between two columns.
+  const x = (at) => {
+    const before = frames.findLastIndex((frame) => frame.index <= at);
+    return LEFT + (before + (frames[before]?.index === at ? 0.5 : 1)) * column;
+  };
   const y = (id) => (id ? places.indexOf(placeOf(id)) + 1.3 : 0.45) * lane;
-  const frames = moment.frames.slice(start - moment.first);
 
   const lanes = places.flatMap((place) => {
     const number = side.nodes.findIndex((node) => node.id === place.id);
     const level = y(place.id);
     const line = (from, to, kind) =>
       svg("line", { class: classes("lane", kind), x1: from, x2: to, y1: level, y2: level });
-    const spans = frames.slice(0, -1).flatMap((_, at) => {
-      const status = side.statuses[start - moment.first + at][number];
-      return ["leader", "down"].includes(status) ? [line(x(start + at), x(start + at + 1), status)] : [];
+    const spans = frames.slice(0, -1).flatMap((frame, at) => {
+      const status = frame.statuses[side.at][number];
+      return ["leader", "down"].includes(status) ? [line(x(frame.index), x(frames[at + 1].index), status)] : [];
     });
     const name = svg("text", { class: "name", x: LEFT - 5, y: level }, (place.label ?? place.id).slice(0, 5));
     return [name, line(LEFT, width), ...spans];
   });
 
   const isCrowd = crowds(side.messages.filter((message) => isInFlight(message, index)));
-  const arrows = side.messages.flatMap((message) => {
+  const labels = new Labels(width);
+  const arrows = side.messages.toReversed().flatMap((message) => {
     const isOpen = isInFlight(message, index);
     if (message.sent > index || (!isOpen && message.ended < start)) return [];
     if (placeOf(message.from) === placeOf(message.to)) return [];
     const [x1, y1, target] = [x(message.sent), y(message.from), y(message.to)];
     const isLost = !isOpen && message.lost;
-    const end = isOpen ? index + 0.5 : Math.max(message.ended, message.sent + 0.7);
-    const [x2, y2] = [x(end), isOpen || isLost ? y1 + (target - y1) * 0.6 : target];
-    const hidden = Math.max(0, (LEFT - x1) / (x2 - x1));
+    const x2 = isOpen ? x(index) + 36 : Math.max(x(message.ended), x1 + 0.5 * column);
+    const y2 = isOpen || isLost ? y1 + (target - y1) * 0.6 : target;
+    const turn = `translate(${x2} ${y2}) rotate(${(Math.atan2(y2 - y1, x2 - x1) * 180) / Math.PI})`;
+    labels.add(message, x1, y1, x2, y2);
     return svg("g", {
       class: "pick", style: lookOf(message.type).style,
       click: () => page.select(side, { message: message.number }),
@@ -49,20 +80,20 @@ function diagram(moment, side, page, width) {
       svg("title", {}, `${message.type} from ${message.from} to ${message.to}`),
       svg("line", {
         class: classes("arrow", isOpen && "open", isCrowd(message) && "faint"),
-        x1: x1 + (x2 - x1) * hidden, y1: y1 + (y2 - y1) * hidden, x2, y2,
+        x1, y1, x2, y2,
       }),
+      !isOpen && !isLost && svg("polygon", { class: "speck", points: "-2,0 -10,-3 -10,3", transform: turn }),
       isLost && svg("text", { class: "sign", x: x2, y: y2, style: "font-size: 8px" }, "✕"));
   });
 
-  const marks = frames.flatMap((frame, at) => {
-    if (frame.side !== side.at) return [];
-    const where = { transform: `translate(${x(start + at)} ${y(frame.node)})` };
-    return svg("g", { class: "pick", ...where, click: () => page.go(start + at) },
+  const marks = frames.map((frame) => {
+    const where = { transform: `translate(${x(frame.index)} ${y(frame.node)})` };
+    return svg("g", { class: "pick", ...where, click: () => page.go(frame.index) },
       svg("title", {}, frame.title),
       frame.mark ? svg("text", { class: "mark" }, MARKS[frame.mark]) : svg("circle", { class: "dot", r: 2.5 }));
   });
 
   const attributes = { class: "diagram", height, role: "img", "aria-label": "Space-time diagram" };
   const cursor = svg("line", { class: "cursor", x1: x(index), x2: x(index), y1: 0, y2: height });
-  return [svg("svg", attributes, cursor, lanes, arrows, marks), el("p", { class: "legend" }, LEGEND)];
+  return [svg("svg", attributes, cursor, lanes, arrows, labels.elements, marks), el("p", { class: "legend" }, LEGEND)];
 }

@@ -19,6 +19,8 @@ const svg = (tag, attributes = {}, ...children) =>
 
 const classes = (...names) => names.filter(Boolean).join(" ");
 
+const tint = (colour) => colour != null && `--tint: var(--hue${(Math.abs(colour) + 5) % 6})`;
+
 function duration(ns) {
   const size = Math.abs(ns);
   const [unit, name] = size >= 1e9 ? [1e9, "s"] : size >= 1e6 ? [1e6, "ms"] : [1e3, "µs"];

@@ -1,9 +1,23 @@
 // The tables and lists beside the pictures, and the inspector.
 
-const LISTED_MAX = 100, OPERATIONS_MAX = 8, CELL_WIDTH = 62;
+const LISTED_MAX = 100, OPERATIONS_MAX = 8, CELL_WIDTH = 66;
+
+// Returns an arc from each cell to each that it depends on. Those that are out of sight are at the left.
+function dependencies(cells) {
+  const arcs = cells.flatMap(([label, , , , after], from) => after.map((name) => {
+    const to = cells.findIndex(([other]) => other === name);
+    const inset = to > from ? 20 : -4; // so that the two arcs of a cycle do not cross
+    const [x1, x2] = [(from + 0.5) * CELL_WIDTH + inset, Math.max((to + 0.5) * CELL_WIDTH - inset, 3)];
+    const depth = to === from + 1 ? 10 : Math.min(15 + 2 * Math.abs(to - from), 19);
+    const head = to < 0 ? "" : "m-3.5 5l3.5 -5l3.5 5";
+    return svg("path", { d: `M${x1} 0C${x1} ${depth} ${x2} ${depth} ${x2} ${to < 0 ? 12 : 0}${head}`, class: to < 0 && "far" },
+      svg("title", {}, `${label} depends on ${name}`));
+  }));
+  return arcs.length > 0 && svg("svg", { class: "dependencies" }, arcs);
+}
 
 function replicas(moment, side, page, width) {
-  const room = Math.max(2, Math.floor((width - 145) / CELL_WIDTH));
+  const room = Math.max(2, Math.floor((width - 200) / CELL_WIDTH));
   const isListed = ({ id, is_client }) =>
     !is_client || side.views[id].offset || side.views[id].paused > moment.frame.ns;
   const byRole = Map.groupBy(side.nodes.filter(isListed), (node) => node.role);
@@ -16,20 +30,29 @@ function replicas(moment, side, page, width) {
       view.offset && `clock ${view.offset > 0 ? "+" : ""}${duration(view.offset)}`,
       next && (page.run.timed ? `◇ ${duration(Math.max(next[1] - moment.frame.ns, 0))} ${next[0]}` : `◇ ${next[0]}`),
     ].filter(Boolean).join(", ");
-    const cells = view.cells.slice(-room).map(([label, text, committed]) =>
+    const shown = view.cells.slice(-room);
+    const cells = shown.map(([label, text, committed, colour, after]) =>
       el("span", {
-        class: classes("cell", committed && "committed", committed === null && "plain"),
-        title: `${label}: ${text}${committed === null ? "" : committed ? ", committed" : ", not committed"}`,
+        class: classes("cell", committed && "committed", committed === null && "plain"), style: tint(colour),
+        title: `${label}: ${text}${committed === null ? "" : committed ? ", committed" : ", not committed"}` +
+          (after.length ? `, depends on ${after.join(", ")}` : ""),
       }, el("small", {}, committed ? `✓ ${label}` : label), el("span", {}, text)));
+    const arcs = dependencies(shown);
+    const stored = view.durable.map((name) => `${name} = ${view.fields[name]}`);
+    const ballot = view.ballot && `${view.ballot[0].replaceAll("_", " ")} ${view.ballot[1]}`;
     const status = view.status || (node.role === "replica" ? "" : node.role);
     return el("tr", { "data-node": node.id, class: view.status === "down" && "stopped" },
       el("th", { scope: "row" },
         el("b", {}, node.id), " ", el("span", { class: view.status === "down" && "bad" }, status),
-        el("small", { title: facts }, facts || "\u00a0")),
-      el("td", {}, el("div", { class: "cells" }, (view.more || view.cells.length > room) && "…", cells)));
+        el("small", { title: classes(ballot, facts) },
+          ballot && el("span", { class: "ballot", style: tint(view.ballot[2]) }, ballot), facts || "\u00a0")),
+      el("td", { class: (view.more || view.cells.length > room) && "more" },
+        el("div", { class: classes("cells", arcs && "even") }, cells), arcs,
+        stored.length > 0 && el("div", { class: "durable mono", title: stored.join("\n") }, `durable: ${stored.join("; ")}`)));
   });
   const head = el("tr", {}, el("th", {}, "node, next timer"),
-    el("th", {}, "log or state: ✓ is committed, dashed is not"));
+    el("th", {}, "✓ is committed, dashed is not",
+      rows.some((row) => row.querySelector(".dependencies")) && "; → depends on"));
   return el("table", {}, el("thead", {}, head), el("tbody", {}, rows));
 }
 
@@ -74,8 +97,13 @@ function flights(moment, side, page) {
   const all = side.messages.filter((message) => isInFlight(message, moment.index));
   const isCrowd = crowds(all);
   const tag = (type) => el("span", { class: "tag", style: lookOf(type).style }, lookOf(type).short);
+  const hostOf = (id) => side.nodes.find((node) => node.id === id).host;
+  const deliver = ({ number, from, to }) => page.canAct && hostOf(from) !== hostOf(to) && el("button", {
+    class: "deliver", title: "Deliver this message next",
+    click: () => page.act({ kind: "deliver", message: number, side: side.at }),
+  }, "Deliver");
   const item = (message) =>
-    el("li", {}, el("button", page.picker(side, { message: message.number }),
+    el("li", {}, deliver(message), el("button", page.picker(side, { message: message.number }),
       tag(message.type), ` ${message.type} ${message.from} → ${message.to}`,
       isHeld(message, moment.index) && ", held"));
   const many = all.filter(isCrowd);
@@ -104,10 +132,11 @@ function actionButton(page, side, label, action) {
 function inspectNode(moment, side, page, id, ofStep) {
   const view = side.views[id];
   const node = side.nodes.find((each) => each.id === id);
-  const changed = Object.entries(view.was).map(([name, was]) =>
-    el("li", {}, el("b", {}, name), " = ", view.fields[name], " ", el("del", {}, was.slice(0, 80))));
-  const others = Object.entries(view.fields).filter(([name]) => !(name in view.was))
-    .map(([name, text]) => el("li", {}, el("b", {}, name), " = ", text));
+  const changed = view.changes.map(([path, was, now]) =>
+    el("li", { class: "change" }, el("b", {}, path), was === null ? " + " : now === null ? " − " : " ",
+      was !== null && el("span", { class: "muted" }, was), was !== null && now !== null && " → ", now));
+  const field = (name) => el("li", {}, el("b", {}, name), " = ", view.fields[name]);
+  const others = Object.keys(view.fields).filter((name) => !view.durable.includes(name)).map(field);
   const timers = view.timers.map(([name, due]) =>
     el("li", { class: "row" }, name + (page.run.timed ? ` in ${duration(Math.max(due - moment.frame.ns, 0))}` : ""),
       actionButton(page, side, "Fire", { kind: "fire", node: id, text: name })));
@@ -115,7 +144,7 @@ function inspectNode(moment, side, page, id, ofStep) {
   return [
     [id, node.role, node.region, view.status].filter(Boolean).join(" · "),
     [group("This step", lines), group("Changed by its last step", changed), group("Timers", timers),
-      group(view.status === "down" ? "On its disk" : "Other fields", others)],
+      group("Durable fields", view.durable.map(field)), group(view.status === "down" ? "On its disk" : "Fields", others)],
   ];
 }
 
@@ -125,7 +154,7 @@ function inspectMessage(moment, side, page, message) {
   const state = isInFlight(message, index) ? (held ? "held" : "in flight")
     : message.sent > index ? "not sent yet" : message.lost ? `lost: ${message.lost}` : "delivered";
   const button = (label) => actionButton(page, side, label, { kind: label.toLowerCase(), message: message.number });
-  const buttons = isInFlight(message, index) ? [button("Drop"), button(held ? "Release" : "Hold")] : [];
+  const buttons = isInFlight(message, index) ? [button("Deliver"), button("Drop"), button(held ? "Release" : "Hold")] : [];
   return [
     `${message.type} · ${message.from} → ${message.to} · ${state}`,
     [el("p", {}, buttons), el("p", { class: "mono" }, message.text)],

@@ -1,6 +1,5 @@
 // The player: it moves through the frames, draws the page, and sends the user's actions.
 
-const SKIPPED_MAX = 2000; // frames that "Next event" looks through
 const LESSON_SECONDS = 4; // the longest wait for a lesson's next explanation
 
 class Page {
@@ -36,10 +35,11 @@ class Page {
   }
 
   build() {
+    $("housekeeping").checked = this.run.notes.length > 0 || !this.run.timed; // there every step counts
     this.panels = this.run.sides.map((side) => {
-      const parts = { ring: new Ring(side), title: el("h2"), table: el("div"), diagram: el("div"), lists: el("div", { class: "lists" }) };
-      const top = el("div", { class: "top" }, parts.ring.element, parts.table);
-      $("sides").append(el("section", { class: "side" }, parts.title, top, parts.lists, parts.diagram));
+      const parts = { ring: new Ring(side), title: el("h2"), table: el("div", { class: "nodes" }), diagram: el("div", { class: "history" }), lists: el("div", { class: "lists" }) };
+      const grid = el("div", { class: "parts" }, parts.ring.element, parts.table, parts.diagram, parts.lists);
+      $("sides").append(el("section", { class: "side" }, parts.title, grid));
       return parts;
     });
     const nodes = [...new Map(this.run.sides.flatMap((side) => side.nodes).map((n) => [n.id, n])).values()];
@@ -52,15 +52,16 @@ class Page {
 
   bind() {
     const on = (id, work, event = "click") => $(id).addEventListener(event, () => this.guard(work));
-    const jump = (target) => () => this.stop() || this.go(target());
+    const jump = (target) => async () => this.stop() || this.go(await target());
     const commands = {
-      first: jump(() => 0), back: jump(() => this.index - 1), forward: jump(() => this.index + 1),
+      first: jump(() => 0), back: jump(() => this.neighbour(this.index, -1)), forward: jump(() => this.neighbour(this.index, 1)),
       play: () => (this.playing ? this.stop() : this.play()), skip: () => this.skip(),
       "note-next": () => this.playToNote(),
       "note-back": jump(() => this.run.notes.findLast(([at]) => at < this.index)?.[0] ?? 0),
     };
     for (const [id, work] of Object.entries(commands)) on(id, work);
     on("slider", jump(() => Number($("slider").value)), "input");
+    on("housekeeping", () => this.go(this.index), "change");
     on("branch", async () => {
       this.stop();
       await this.open(await this.store.ask("open", 0, { branch: Number($("branch").value) }));
@@ -91,13 +92,13 @@ class Page {
         if (target.matches("input, select")) target.blur();
         this.select();
       }
-      const isTaken = target.matches("input, select") || (key === " " && target.matches("button, [role=button]"));
+      const isTaken = target.matches("input:not([type=checkbox]), select") || (key === " " && target.matches("input, button, [role=button]"));
       if (isTaken || !keys[key] || event.ctrlKey || event.metaKey || event.altKey) return;
       event.preventDefault();
       this.guard(commands[keys[key]]);
     });
     // After a click with the pointer, the space bar plays, and does not press the button again.
-    document.addEventListener("click", (event) => event.detail && event.target.closest("button")?.blur());
+    document.addEventListener("click", (event) => event.detail && event.target.closest("button, [type=checkbox]")?.blur());
     window.addEventListener("resize", () => this.moment && this.draw());
   }
 
@@ -121,13 +122,19 @@ class Page {
 
   async go(index) {
     const turn = ++this.turn;
-    const moment = await this.store.at(index);
+    const moment = await this.store.at(index, $("housekeeping").checked);
     if (turn !== this.turn) return;
     this.moment = moment;
     this.index = moment.index;
     this.furthest = Math.max(this.furthest, this.index);
     this.draw();
     if (!this.playing) this.remember();
+  }
+
+  isShown = (frame) => $("housekeeping").checked || !frame.quiet;
+
+  neighbour(index, way) {
+    return this.store.find(index, way, this.isShown);
   }
 
   remember() {
@@ -150,9 +157,12 @@ class Page {
       before = now;
       const steps = Math.floor(playing.phase);
       playing.phase -= steps;
-      if (steps) await this.go(Math.min(this.index + steps, until));
+      let index = this.index;
+      for (let left = steps; left && index < this.index + SEARCHED_MAX; left--) index = await this.neighbour(index, 1);
+      if (steps && this.playing === playing) await this.go(Math.min(index, until));
       if (this.playing !== playing) return;
-      const halts = steps && until === Infinity && this.moment.frame.mark === "violation";
+      const { frame } = this.moment;
+      const halts = steps && until === Infinity && (frame.mark === "violation" || !this.isShown(frame));
       if (this.index >= until || this.isAtEnd || halts) return this.stop();
       this.moment.sides.forEach((side) => this.panels[side.at].ring.move(this.moment, side, this, playing.phase));
       requestAnimationFrame((time) => tick(time).catch((error) => this.guard(() => Promise.reject(error))));
@@ -176,13 +186,7 @@ class Page {
 
   async skip() {
     this.stop();
-    let index = this.index + 1;
-    for (const last = index + SKIPPED_MAX; index < last && !(this.store.done && index >= this.store.count); index++) {
-      const window = await this.store.window(index);
-      const mark = window.frames[index - window.first]?.mark;
-      if (mark && mark !== "timer") break;
-    }
-    await this.go(index);
+    await this.go(await this.store.find(this.index, 1, ({ mark }) => mark && mark !== "timer"));
   }
 
   // --- acting ------------------------------------------------------------------------------------
@@ -196,8 +200,15 @@ class Page {
       this.turn++;
       const run = await this.store.ask("act", this.index, { action, fork: this.index < this.furthest });
       await this.open(run, run.cursor);
+      if (action.kind === "deliver") await this.goToDelivery(action);
       if (wasPlaying) await this.play();
     }, true));
+  }
+
+  async goToDelivery({ side, message }) {
+    const { messages } = (await this.store.window(this.index)).sides[side];
+    this.selected = null;
+    await this.go(messages.find((each) => each.number === message)?.ended ?? this.index);
   }
 
   async save(op, name) {
@@ -246,6 +257,9 @@ class Page {
     $("position").textContent =
       [run.timed && `${(frame.ns / 1e9).toFixed(6)} s`, step, this.isAtEnd && "the end"].filter(Boolean).join(", ");
     $("now").textContent = (run.sides.length > 1 ? `${run.sides[frame.side].title}: ` : "") + frame.title;
+    if (!this.isShown(frame)) {
+      $("now").textContent = "Only housekeeping is going on." + (this.canAct ? " Act, or step on to let time pass." : "");
+    }
     $("now").className = frame.mark === "violation" ? "bad" : "";
     const isPart = run.windows && (store.first > 0 || store.total !== store.count);
     $("notice").textContent = classes(moment.notice, isPart && "This page holds only a part of the run.");

@@ -1,6 +1,6 @@
 // The frames of the run. They come in windows, from the server or from the page itself.
 
-const WINDOWS_MAX = 30;
+const WINDOWS_MAX = 30, SEARCHED_MAX = 2000;
 
 class Store {
   constructor(run, token) {
@@ -51,16 +51,17 @@ class Store {
   }
 
   // Returns everything that the page shows at the frame `index`, or at the last one before it.
-  async at(index) {
+  async at(index, showsAll) {
     index = Math.max(this.first, this.done ? Math.min(index, this.count - 1) : index);
     const window = await this.window(index);
     if (index >= window.first + window.frames.length) {
       this.count = window.count;
-      return this.at(window.count - 1);
+      return this.at(window.count - 1, showsAll);
     }
     const frames = window.frames.slice(0, index - window.first + 1);
     const sides = this.run.sides.map((side, at) => ({
-      ...side, ...window.sides[at], at, views: {}, statuses: [],
+      ...side, ...window.sides[at], at, views: {},
+      messages: window.sides[at].messages.filter((message) => showsAll || !message.quiet),
     }));
     for (const frame of frames) {
       for (const side of sides) {
@@ -70,10 +71,24 @@ class Store {
           const view = (side.views[id] = { ...side.views[id], ...change });
           if (set) view.fields = { ...view.fields, ...set };
         }
-        side.statuses.push(side.nodes.map((node) => side.views[node.id].status));
       }
+      frame.statuses ??= sides.map((side) => side.nodes.map((node) => side.views[node.id].status));
     }
-    return { index, first: window.first, frames, frame: frames.at(-1), sides, notice: window.notice };
+    const trail = showsAll ? frames : [...window.earlier, ...frames.filter((frame) => !frame.quiet)];
+    return { index, trail, frame: frames.at(-1), sides, notice: window.notice };
+  }
+
+  // Returns the index of the nearest frame that `isWanted`, after `index` or, if `way` is -1, before
+  // it. A live run has no end, so a search forwards gives up after SEARCHED_MAX frames.
+  async find(index, way, isWanted) {
+    for (const last = index + SEARCHED_MAX; index < last; ) {
+      if (index + way < this.first || (this.done && index + way >= this.count)) break;
+      index += way;
+      const window = await this.window(index);
+      const frame = window.frames[index - window.first];
+      if (!frame || isWanted(frame)) break;
+    }
+    return index;
   }
 }
 

@@ -127,6 +127,7 @@ class ChainReplication(shared.BatchedProtocol):
         "suffix_discarded",
     )
     safe_to_differ = ("chain_length",)
+    ballot_field = "promised"
     tags = Tags(leader=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)

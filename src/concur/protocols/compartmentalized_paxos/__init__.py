@@ -121,6 +121,7 @@ class CompartmentalizedPaxos(RoutedProtocol, shared.PreVoteProtocol):
     write_cost = ("3", "N+7")
     situations = ("slot_recovered", "acceptor_rejoined", "snapshot_installed")
     safe_to_differ = ("log_entries_max",)
+    ballot_field = "promised"
     tags = Tags(leader=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)

@@ -83,7 +83,7 @@ from concur.parts.routing import RoutedProtocol
 from concur.properties import Property
 from concur.protocols.epaxos.audit import audit
 from concur.protocols.epaxos.client import RoutedEPaxosClient
-from concur.protocols.epaxos.messages import COMMITTED
+from concur.protocols.epaxos.messages import COMMITTED, Vote
 from concur.protocols.epaxos.promises import promises
 from concur.protocols.epaxos.properties import InstanceAgreement, Visibility
 from concur.protocols.epaxos.replica import Replica, RoutedReplica
@@ -153,9 +153,16 @@ class EPaxos(RoutedProtocol, shared.HeartbeatProtocol):
     def describe_state(self, node: object, /) -> list[Cell] | None:
         if not isinstance(node, Replica):
             return None
-        committed = {id for id, vote in node.votes.items() if vote.phase == COMMITTED}
-        ids = sorted(node.proposals, key=lambda id: id[::-1])
-        return [Cell(f"{id[0]}.{id[1]}", node.proposals[id], id in committed) for id in ids]
+        # Every instance depends on those that open sessions, which would hide the real conflicts.
+        shown = {id for id, each in node.proposals.items() if any(c.body for c in each.commands)}
+        hidden, cells = set(node.proposals) - shown, []
+        for id in sorted(shown, key=lambda id: id[::-1]):
+            proposal, vote = node.proposals[id], node.votes.get(id) or Vote()
+            after = tuple(
+                f"{lane}.{at}" for lane, at in sorted({*(vote.deps or ())} - hidden - {id})
+            )
+            cells.append(Cell(f"{id[0]}.{id[1]}", proposal, vote.phase == COMMITTED, after=after))
+        return cells
 
     def properties(self) -> tuple[Property, ...]:
         return (InstanceAgreement(), Visibility(), *super().properties())

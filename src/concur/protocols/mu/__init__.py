@@ -117,6 +117,7 @@ class Mu(shared.BatchedProtocol):
     write_cost = ("2", "2N")
     situations = ("gave_up", "recovered", "snapshot_installed")
     safe_to_differ = ("heartbeats",)
+    ballot_field = "proposal"
     tags = Tags(leader=True, durable=False, recovers_wiped=True, needs=("one_sided_memory",))
 
     retry_s = 0.05

@@ -117,6 +117,7 @@ class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
         "overloaded",
         "snapshot_installed",
     )
+    ballot_field = "promised"
     tags = Tags(leader=True)
     later_parameters = (*shared.PreVoteProtocol.later_parameters, *ROLE_PARAMETERS)
     promises = staticmethod(promises)
@@ -215,7 +216,7 @@ class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
         if not isinstance(node, Replica):
             return None
         return [
-            Cell(str(slot), vote.value, vote.chosen or slot <= node.committed)
+            Cell(str(slot), vote.value, vote.chosen or slot <= node.committed, vote.ballot)
             for slot, vote in node.votes.items()
         ]
 

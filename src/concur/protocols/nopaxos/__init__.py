@@ -115,6 +115,7 @@ class NOPaxos(LogProtocol):
         "session",
         "recovered",
     )
+    ballot_field = "view"
     tags = Tags(leader=True, durable=False, recovers_wiped=True, needs=("sequencer",))
 
     cluster_defaults: ClassVar[Mapping[str, Any]] = {"sequencer": "process", "drop_after_s": 0.01}

@@ -158,6 +158,7 @@ class Raft(RoleProtocol):
     paper = "Ongaro and Ousterhout, USENIX ATC 2014; Ongaro's dissertation, 2014"
     write_cost = ("2", "2N")
     situations = ("snapshot_of_prefix", "snapshot_over_conflict", "configuration_overwritten")
+    ballot_field = "term"
     tags = Tags(leader=True, membership=True, learners=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)
@@ -257,7 +258,10 @@ class Raft(RoleProtocol):
         if not isinstance(node, Replica):
             return None
         entries = node.log.items()
-        return [Cell(f"{at} term {each.term}", each, at <= node.committed) for at, each in entries]
+        return [
+            Cell(f"{at} term {each.term}", each, at <= node.committed, each.term)
+            for at, each in entries
+        ]
 
     def roles(self) -> tuple[Role, ...]:
         return *self.with_roles(*super().roles()), OPERATOR

@@ -169,6 +169,7 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
     paper = "Liskov and Cowling, Viewstamped Replication Revisited, 2012"
     write_cost = ("2", "2N")
     situations = ("caught_up", "replaced", "change_given_up", "snapshot_installed")
+    ballot_field = "view"
     tags = Tags(leader=True, durable=False, recovers_wiped=True, membership=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)
@@ -208,6 +209,7 @@ class ViewstampedReplicationOnDisk(ViewstampedReplication):
 
     name = "viewstamped-replication-on-disk"
     summary = "Viewstamped Replication with its state on disk: a restart needs no recovery."
+    ballot_field = "view"
     tags = Tags(leader=True, membership=True)
 
     replica: ClassVar[type[Node["ViewstampedReplication"]]] = ReplicaOnDisk

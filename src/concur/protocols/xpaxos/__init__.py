@@ -103,6 +103,7 @@ class XPaxos(CrossFaultTolerant):
     write_cost = ("2", "(N+1)²/4+1")
     situations = ("view_installed", "rolled_back", "fault_detected", "snapshot_installed")
     safe_to_differ = ("snapshot_every", "snapshot_every_bytes", "log_entries_max")
+    ballot_field = "view"
     tags = Tags(
         leader=True,
         recovers_wiped=False,

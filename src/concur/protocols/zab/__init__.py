@@ -89,6 +89,7 @@ from concur.protocols.zab.client import ZabClient
 from concur.protocols.zab.ordering import FifoClientOrder
 from concur.protocols.zab.promises import promises
 from concur.protocols.zab.replica import Replica
+from concur.status import Cell
 
 __all__ = ["Zab"]
 
@@ -114,6 +115,7 @@ class Zab(shared.HeartbeatProtocol):
     paper = "Junqueira, Reed and Serafini, Zab, DSN 2011"
     write_cost = ("2", "2N")
     situations = ("sync_snapshot", "sync_truncation", "epoch_for_rejoin", "epoch_overtaken")
+    ballot_field = "current_epoch"
     tags = Tags(leader=True)
     promises = staticmethod(promises)
     audit = staticmethod(audit)
@@ -136,6 +138,12 @@ class Zab(shared.HeartbeatProtocol):
 
     def stalled_by(self, replicas: int) -> tuple[str, ...] | None:
         return ()
+
+    def describe_state(self, node: object, /) -> list[Cell] | None:
+        if not isinstance(node, Replica):
+            return None
+        entries, committed = node.log.items(), node.committed
+        return [Cell(f"{at} epoch {t.epoch}", t, at <= committed, t.epoch) for at, t in entries]
 
     def properties(self) -> tuple[Property, ...]:
         return (*super().properties(), FifoClientOrder())
