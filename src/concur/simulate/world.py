@@ -46,13 +46,14 @@ from concur.simulate.costs import Costs
 from concur.simulate.event_queue import EventQueue
 from concur.simulate.executions import Executions
 from concur.simulate.fabric import Fabric
-from concur.simulate.hosts import Envelope, Host, NodeSlot
+from concur.simulate.hosts import Host, NodeSlot
 from concur.simulate.links import Link
 from concur.simulate.networks import Network
 from concur.simulate.transports import TRANSPORTS
 from concur.status import LEADER, OVERLOADED, RECOVERED
 
 if TYPE_CHECKING:
+    from concur.simulate.hosts import Envelope  # compiled, that module imports this one first
     from concur.simulate.trace import Recorder
 
 
@@ -233,7 +234,7 @@ class World:
         if self._recorder is not None:  # last, because it raises where a replay stops
             self.step_hooks += (partial(self._recorder.step, self),)
 
-    def _offer_arrival(self, envelope: Envelope) -> None:
+    def _offer_arrival(self, envelope: "Envelope") -> None:
         if not any(observer.on_arrival(envelope) for observer in self.observers):
             envelope[0].receive(envelope)
 
