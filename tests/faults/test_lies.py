@@ -117,7 +117,7 @@ def test_the_explorer_shows_both_twins_and_the_violation(tmp_path: Path) -> None
     run = Exploration.open(tmp_path / "t", step="violation")
     assert "r1-twin" in run.html()
     assert "agreement" in run.violations()
-    flights = run._run.timeline.recordings[0].flights
+    flights = run._branch.run.timeline.recordings[0].flights
     delivered = {(f.source, f.to) for f in flights if f.ended and not f.lost}
     assert {("r1-twin", "r3"), ("r3", "r1-twin"), ("c2", "r1-twin")} <= delivered
     assert not {("r1-twin", "r2"), ("r2", "r1-twin")} & delivered

@@ -339,10 +339,15 @@ def test_rates_add_up_and_vanish_to_the_last_bit() -> None:
     for fault in noise:
         fault.begin(cluster)
     assert not link.plain
-    assert cluster.loss == pytest.approx(0.45)
+    assert cluster.fabric.loss == pytest.approx(0.45)
     for fault in (noise[2], noise[0], noise[4], noise[1], noise[3]):
         fault.end(cluster, True)
-    assert (cluster.loss, cluster.duplicate, cluster.reorder, cluster.late_ns) == (0, 0, 0, 0)
+    assert (
+        cluster.fabric.loss,
+        cluster.fabric.duplicate,
+        cluster.fabric.reorder,
+        cluster.fabric.late_ns,
+    ) == (0, 0, 0, 0)
     assert link.plain
 
 
