@@ -29,7 +29,7 @@ def test_every_feature_and_every_folder_has_a_quick_test(request):
 
 
 def test_a_file_keeps_the_fastest_of_its_slow_tests_within_limits():
-    durations = {"a::1": 0.5, "a::2": 0.6, "b::1": 5, "c::1": 6, "c::2": 5, "d::1": 60}
+    durations = {"a::1": 0.5, "a::2": 0.6, "b::1": 2, "c::1": 3, "c::2": 2, "d::1": 60}
     quick = tiers.quick_tests([*durations, "a::new", "b::new"], durations, [])
     assert quick == {"a::new", "a::1", "b::new", "c::2"}
 

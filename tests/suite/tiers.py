@@ -24,7 +24,7 @@ DURATIONS = "tests/suite/durations.json"
 FEATURES = "tests/suite/features.toml"
 SLOW_S = 0.1
 EXTRA_S_MAX = 1
-ONLY_S_MAX = 10
+ONLY_S_MAX = 4
 ID_LENGTH_MAX = 200
 
 COLLECTED = pytest.StashKey[list[str]]()
@@ -94,11 +94,13 @@ def pytest_collection_modifyitems(config, items):
     durations = read_durations(config.rootpath)
     quick = quick_tests(tests, durations, read_features(config.rootpath).values())
     keep(config, items, lambda item: (id_of(item) in quick) == (tier == "quick"))
-    # Start with the longest units of work, so that the workers finish together.
-    units, totals = {item: group_of(item) or file_of(item.nodeid) for item in items}, Counter()
-    for item, unit in units.items():
-        totals[unit] += durations.get(id_of(item), SLOW_S / 5)
-    items.sort(key=lambda item: -totals[units[item]])
+    # Start with the longest files and groups, so that the workers finish together. The groups of
+    # one file stay next to each other, since they share its fixtures.
+    units = {item: {file_of(item.nodeid), group_of(item)} - {""} for item in items}
+    totals = Counter()
+    for item in items:
+        totals.update(dict.fromkeys(units[item], durations.get(id_of(item), SLOW_S / 5)))
+    items.sort(key=lambda item: -max(totals[unit] for unit in units[item]))
 
 
 class ByFile(LoadGroupScheduling):
