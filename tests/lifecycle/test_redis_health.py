@@ -54,7 +54,7 @@ def test_subscribers_count_while_their_node_is_reachable():
 def test_a_lost_report_is_made_up_for(monkeypatch):
     with founded() as (site, a, b, _):
         with monkeypatch.context() as patch:
-            patch.setattr(Subscribers, "_transmit", lambda *arguments: None)
+            patch.setattr(Subscribers, "send", lambda *arguments: None)
             link = subscribe(site, b, "SUBSCRIBE news")
         site.wait(1.5)
         assert site.redis(a, "PUBSUB NUMSUB news").endswith(b":1\r\n")
