@@ -25,12 +25,12 @@ from typing import Any, NamedTuple
 from benchmarks.common import Parser, Table
 from benchmarks.papers.setting import COSTS
 from concur.effects import Observe
+from concur.faults.observer import Observer
 from concur.machines.kv import KeyValue, Put
 from concur.node import SECOND
 from concur.parts.bandits import STRATEGIES
 from concur.protocols.honu import Honu
 from concur.protocols.honu.versions import qualify
-from concur.runtime.observer import Observer
 from concur.simulate.networks import network
 from concur.simulate.world import World
 from concur.status import VISIBLE

@@ -7,12 +7,12 @@ from msgspec.structs import replace
 
 from concur import MultiPaxos, Raft, Simulation
 from concur.errors import BadInput
+from concur.faults.observer import Observer
 from concur.machines.kv import Get, Put
 from concur.node import SECOND
 from concur.parts.follower_reads import WaitingRead
 from concur.parts.parameters import scaled_timeouts
 from concur.protocols import as_protocol
-from concur.runtime.observer import Observer
 from concur.search_hints import SearchContext
 from concur.simulate import networks
 from concur.simulate.case import Case, failures

@@ -1,8 +1,8 @@
 """Observers of a world do not displace each other."""
 
 from concur.comparison.freshness import Visibility
+from concur.faults.observer import Observer
 from concur.machines.kv import Put
-from concur.runtime.observer import Observer
 from concur.simulate import Simulation
 
 

@@ -34,7 +34,7 @@ BUILDING_BLOCKS = (
     "concur.properties", "concur.quorums", "concur.search_hints", "concur.sessions",
     "concur.audits", "concur.promises", "concur.status", "concur.values",
     "concur.exercises", "concur.numerics", "concur._internal.steps", "concur.features",
-    "concur._internal.exports", "concur.crdts",
+    "concur._internal.exports", "concur._internal.graphs", "concur.crdts",
 )  # fmt: skip
 MACHINES_INTERFACE = {
     "concur.machines",

@@ -5,11 +5,11 @@ from typing import Any, Self
 
 from concur import Map, Node, Role, Tags, on
 from concur.effects import Observe, Start
+from concur.faults.observer import Observer
 from concur.machines import machine
 from concur.node import seconds
 from concur.parts.swim import Member, Swim, SwimProtocol
 from concur.properties import Broken, Property
-from concur.runtime.observer import Observer
 from concur.simulate.costs import Costs
 from concur.simulate.hosts import NodeSlot
 from concur.simulate.networks import network

@@ -7,8 +7,8 @@ from itertools import accumulate
 from typing import Any
 
 from concur.effects import Complete, Decide, Observe
+from concur.faults.observer import Observer
 from concur.histories import History
-from concur.runtime.observer import Observer
 from concur.simulate.hosts import NodeSlot
 from concur.simulate.metrics import percentile_ns
 from concur.simulate.world import World

@@ -14,9 +14,9 @@ from concur.diagrams.recording import Flight, Place, Recording, node_of, title_o
 from concur.effects import Deliver, Effect, Event, Multicast, Send
 from concur.faults.base import Fault
 from concur.faults.catalogue import Crash, Partition, Pause, hosts_of
+from concur.faults.observer import Observer
 from concur.faults.timeline import FaultSpan, describe_fault
 from concur.runtime.addresses import address, recipients
-from concur.runtime.observer import Observer
 from concur.simulate.hosts import Envelope, NodeSlot
 from concur.simulate.world import World
 

@@ -12,8 +12,8 @@ from typing import Any
 
 import msgspec
 
+from concur.faults.observer import Observer
 from concur.parts.membership import Order
-from concur.runtime.observer import Observer
 
 LEADER = "leader"
 """A symbolic host name: the host most recently observed to become leader when the fault begins."""

@@ -19,11 +19,11 @@ from concur.errors import BadInput
 from concur.faults.base import Fault, FaultTarget, resolve
 from concur.faults.damage import Damage
 from concur.faults.lies import LogCorruption, LogLoss, Twins
+from concur.faults.observer import Observer
 from concur.faults.reactive import Echo, Holdback, Interruption, Reactive, Repartition
 from concur.node import seconds
 from concur.parts.membership import Order
 from concur.parts.switching import SwitchOrder
-from concur.runtime.observer import Observer
 
 Pairs = tuple[tuple[str, str], ...]
 

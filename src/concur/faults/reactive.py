@@ -23,8 +23,8 @@ from typing import Any, Literal
 from concur._internal.rng import Stream
 from concur.effects import Decide, Observe, Start, Timer
 from concur.faults.base import LEADER, Fault, FaultTarget, resolve
+from concur.faults.observer import Observer
 from concur.node import seconds
-from concur.runtime.observer import Observer
 
 SHAPES = ("both", "both", "mute", "deaf", "some", "some", "none")
 """How a victim is cut off: both ways, one way, from only some servers, or not at all."""

@@ -15,11 +15,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from concur._internal.plural import listed
+from concur.faults.observer import Observer
 from concur.histories import History
 from concur.node import seconds
 from concur.parts.signatures import CrossFaultTolerant
 from concur.properties import Violation
-from concur.runtime.observer import Observer
 from concur.simulate.hosts import Host
 from concur.simulate.links import REORDER_DELAYS
 from concur.simulate.world import World

@@ -7,10 +7,10 @@ from typing import Any
 
 from concur.base import Protocol
 from concur.effects import Decide, Multicast, Send
+from concur.faults.observer import Observer
 from concur.parts.reads import QuorumReads
 from concur.promises import Ledger
 from concur.properties import Broken, Violation
-from concur.runtime.observer import Observer
 from concur.simulate.hosts import NodeSlot
 from concur.simulate.world import World
 

@@ -12,8 +12,8 @@ from itertools import permutations, product
 from typing import TYPE_CHECKING
 
 from concur.effects import Multicast, Send
+from concur.faults.observer import Observer
 from concur.messages import Message, encode
-from concur.runtime.observer import Observer
 
 if TYPE_CHECKING:
     from concur.simulate.hosts import NodeSlot

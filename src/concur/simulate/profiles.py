@@ -4,12 +4,12 @@ from collections import defaultdict
 from typing import Any
 
 from concur.effects import Complete, Decide, Indefinite, Multicast, Observe, PeerDown, Send
+from concur.faults.observer import Observer
 from concur.histories import History, Operation
 from concur.histories.linearizability.admission import agrees, dropped
 from concur.machines import Machine
 from concur.parts.connected import ConnectedClient
 from concur.parts.profile import Profile
-from concur.runtime.observer import Observer
 from concur.simulate.hosts import NodeSlot
 from concur.simulate.world import World
 

@@ -3,8 +3,8 @@
 from collections import Counter
 
 from concur.effects import Multicast, Send
+from concur.faults.observer import Observer
 from concur.parts.profile import Profile
-from concur.runtime.observer import Observer
 from concur.simulate.hosts import NodeSlot
 from concur.simulate.links import Link, SharedLink
 from concur.simulate.overhead import background, command_bytes

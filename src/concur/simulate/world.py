@@ -30,6 +30,7 @@ from concur.effects import (
     TimerName,
 )
 from concur.faults.lies import twin_name
+from concur.faults.observer import Observer, hooks
 from concur.faults.schedule import Schedule
 from concur.messages import encode
 from concur.node import Config
@@ -38,7 +39,6 @@ from concur.parts.switching import SwitchOrder
 from concur.properties import STANDARD, Broken, Property, Violation
 from concur.runtime.addresses import placement, recipients
 from concur.runtime.durable import loses_state
-from concur.runtime.observer import Observer, hooks
 from concur.runtime.tolerance import is_tolerated, tier_hosts, tiers_of
 from concur.simulate import injection
 from concur.simulate.cores import SharedCores
