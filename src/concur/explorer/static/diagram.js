@@ -5,7 +5,7 @@ const MARKS = {
   violation: "⚠",
 };
 const LEGEND = "★ elected  ✓ decides  ● result  ◇ timer  ✕ crash or loss  ▲ fault  ▷ action  ⚠ violation";
-const COLUMNS_MAX = 48, COLUMN_MIN = 30, LEFT = 40, LETTER = 5.6;
+const COLUMNS_MAX = 48, COLUMN_MIN = 30, LEFT = 40, CHARACTER_WIDTH = 5.6;
 
 // The names on the arrows. One that finds no free place is abbreviated, or else left out.
 class Labels {
@@ -19,7 +19,7 @@ class Labels {
   add({ type, sent }, x1, y1, x2, y2) {
     if (this.taken.some((other) => other.type === type && other.sent === sent)) return; // a broadcast
     for (const text of [type, lookOf(type).short]) {
-      const half = (text.length * LETTER) / 2;
+      const half = (text.length * CHARACTER_WIDTH) / 2;
       const spot = [0.5, 0.65, 0.35, 0.8, 0.2]
         .map((part) => ({ x: x1 + (x2 - x1) * part, y: y1 + (y2 - y1) * part, half }))
         .find(({ x, y }) => x - half > LEFT && x + half < this.width &&
