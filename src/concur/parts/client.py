@@ -444,3 +444,4 @@ class ReadModeClient(Client[L]):
 
 
 told_apart = asymmetric_replicas  # the released name
+C = L  # the released name

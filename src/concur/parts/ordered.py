@@ -304,3 +304,6 @@ class Receiver(Node[L]):
     @invariant
     def what_comes_early_stays_under_its_limits(self) -> bool:
         return len(self.early.held) <= EARLY_MAX and 0 <= self.early.size_bytes <= EARLY_BYTES_MAX
+
+
+P = L  # the released name

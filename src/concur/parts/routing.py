@@ -527,3 +527,6 @@ class RoutedClient(Client[L], Router):
         if self.is_routed:
             self.end_route(self.number_of(operation))
         super()._remove(operation)
+
+
+C = L  # the released name

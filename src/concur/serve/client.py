@@ -175,8 +175,7 @@ class AsyncClient:
         self._foreign: set[str] = set()  # the nodes that report another ID
         self.local = direct.ReadClient(self._send_direct, getattr(self.protocol, "retry_s", 1.0))
         self._clock_lock = asyncio.Lock()
-        self.gate = ClientGate(self._batch, description.nodes, room.Room(env.monotonic, later))
-        """What this client knows of the nodes' releases."""
+        self._gate = ClientGate(self._batch, description.nodes, room.Room(env.monotonic, later))
         role = next(role for role in self.protocol.roles() if role.place == "client")
         self._transport = Transport(
             cluster=full_name(description.cluster, self.protocol), hosted=(self._id,),
@@ -184,14 +183,14 @@ class AsyncClient:
             client_tls=client_context(*tls) if tls else None, greet=self._greet,
             refused=lambda id: self._host.notify_down(id),
         )  # fmt: skip
-        self.gate.room.is_linked = self._transport.reaches
+        self._gate.room.is_linked = self._transport.reaches
         self._host = Host(self._transport, NoStorage(), group=description.group)
         self._host.add(
             self._id, role, self.protocol, self._config(role.name),
             node_machine(self.protocol, self._batch), Start("new", 1),
         )  # fmt: skip
         invoke = partial(self._host.invoke, self._id)
-        gate = self.gate
+        gate = self._gate
         submitter = Submitter(self.protocol, self._batch, self._invoke_if_open, gate, soon, later)
         submitter.preamble = RedisPreamble(self.protocol, gate, self._now_ms)
         self._pipeline = Pipeline(
@@ -202,7 +201,7 @@ class AsyncClient:
         self._session: Session | None = None
         if shards := shards_of(self.protocol, node.config):
             self._session = Session(
-                partial(submit_to_shards, self.gate, invoke), self._require_usable,
+                partial(submit_to_shards, self._gate, invoke), self._require_usable,
                 lambda: [id for ids in shards for id in ids if not self._transport.reaches(id)],
                 len(shards), node.in_flight_max_,
             )  # fmt: skip
@@ -279,7 +278,7 @@ class AsyncClient:
         within_s = getattr(self.protocol, "retry_s", LINKS_S_MAX)
         until_s = self._loop.time() + within_s
         await self._transport.tried(within_s)
-        while self.gate.expects_announcement and self._loop.time() < until_s:
+        while self._gate.expects_announcement and self._loop.time() < until_s:
             await asyncio.sleep(0.001)
 
     # --- node discovery ---------------------------------------------------------------------------
@@ -311,17 +310,17 @@ class AsyncClient:
             self.protocol, self.description.founders, self.description.nodes
         )
         roles = dict(config.roles) | {client: (self._id,)}
-        return Config(config.members, tuple(roles.items()), self.gate.level)
+        return Config(config.members, tuple(roles.items()), self._gate.level)
 
     def _reconfigure(self) -> None:
         """Tell the gate and the client node the current nodes and their feature level."""
-        self.gate.update(self.gate.known, self.description.nodes)
-        self._host.withheld = self.gate.withheld(self._codec)
+        self._gate.update(self._gate.known, self.description.nodes)
+        self._host.withheld = self._gate.withheld(self._codec)
         slot = self._host.slots[self._id]
         reconfigure(slot.node, self._config(slot.role.name))
 
     def _greet(self, hello: Hello) -> str:
-        why = self.gate.greet(hello)
+        why = self._gate.greet(hello)
         self._reconfigure()
         return why or self.description.objection(self.protocol, hello)
 
@@ -591,6 +590,11 @@ class AsyncClient:
         finally:
             timer.cancel()
 
+    @property
+    def gate(self) -> ClientGate:
+        """What this client knows of the nodes' releases."""
+        return self._gate
+
     def decode_result(self, data: bytes) -> Any:
         """Decode the result of a command. Raises CommandRefused if it is an error."""
         result = self.machine.decode_result(data)
@@ -685,10 +689,10 @@ class AsyncClient:
         elif group == own:
             self._host.receive(source, target, path, self._codec.decode(data))
         elif group == own + releases.ROUTE:
-            self.gate.hear(source, data, self._transport.reaches)
+            self._gate.hear(source, data, self._transport.reaches)
             self._reconfigure()
         elif group == own + room.ROUTE:
-            self.gate.room.hear(source, data)
+            self._gate.room.hear(source, data)
         elif group == own + direct.DIRECT_SUFFIX:
             answer = direct.LOCAL_CODEC.decode(data)
             if isinstance(answer, direct.ReadReply):

@@ -96,10 +96,18 @@ def open_history(
     if keyed is None and model in ("kafka", "echo"):  # a pair is two keys, two steps or a payload
         keyed = False
     with opened(path, keyed) as source:
-        events = format_of(source, format).events(source)
+        events = events_of(source, format)
         if model in ("", *TRANSACTION_MODELS):
             events = as_transactions(source, events, model)
         yield source, located(source, admitted(source, events))
+
+
+def events_of(source: Source, format: str = "") -> Iterator[Event]:
+    """Return the raw events of `source`, without validating the behaviour of processes.
+
+    `format` is a name in `FORMATS`, detected by default. Raises BadInput for malformed input.
+    """
+    return format_of(source, format).events(source)
 
 
 def format_named(name: str) -> Format:

@@ -58,6 +58,7 @@ from concur.serve.storage.disk import (
     SyncFailed,
     run_steps,
 )
+from concur.serve.storage.disk import Locked as Locked  # released under this module
 from concur.serve.storage.fields import Fields, Image
 from concur.serve.storage.identity import ADVICE, FILE, Identity, Record
 from concur.serve.storage.journal import Journal
