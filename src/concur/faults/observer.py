@@ -16,7 +16,10 @@ class Observer:
 
     @staticmethod
     def of(**hooks: Callable[..., Any]) -> "Observer":
-        """Return an observer whose hooks are the given functions."""
+        """Return an observer whose hooks are the given functions. Raises TypeError."""
+        known = [name for name in vars(Observer) if name.startswith("on_")]
+        if unknown := hooks.keys() - known:
+            raise TypeError(f"{min(unknown)}: no such hook, expected some of {', '.join(known)}")
         observer = Observer()
         vars(observer).update(hooks)
         return observer
@@ -68,6 +71,27 @@ class Observer:
 
     def on_violation(self, violation: Violation) -> None:
         """A check that does not halt the run has failed for the first time."""
+
+
+class Callback:
+    """An attribute of `World` that holds one function or None, as in releases up to 0.3.
+
+    The function is attached as an observer's `hook`, and gets its first `arity` arguments.
+    """
+
+    def __init__(self, hook: str, arity: int) -> None:
+        self._hook, self._arity, self._key = hook, arity, f"_assigned_{hook}"
+
+    def __get__(self, world: Any, owner: type | None = None) -> Any:
+        return self if world is None else getattr(world, self._key, (None, None))[0]
+
+    def __set__(self, world: Any, function: Callable[..., None] | None) -> None:
+        _, observer = getattr(world, self._key, (None, None))
+        world.detach(observer)
+        if function is not None:
+            observer = Observer.of(**{self._hook: lambda *given: function(*given[: self._arity])})
+            world.attach(observer)
+        setattr(world, self._key, (function, observer))
 
 
 def hooks(observers: Iterable[Observer], name: str) -> tuple[Callable[..., Any], ...]:
