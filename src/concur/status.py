@@ -1,6 +1,6 @@
 """What a replica reports to its driver: a typed status, and the standard observations."""
 
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Self
 
 import msgspec
 
@@ -58,8 +58,16 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         return self.leader is not None and not self.leads
 
 
-class Cell(NamedTuple):
+class _CellItems(NamedTuple):
+    label: str
+    value: Any
+    committed: bool | None = None
+
+
+class Cell(_CellItems):
     """One box in the explorer's picture of a replica; see `Protocol.describe_state`.
+
+    It unpacks and compares as the tuple `(label, value, committed)`.
 
     Attributes
     ----------
@@ -75,11 +83,20 @@ class Cell(NamedTuple):
         The labels of the cells that this one depends on. An arrow leads to each.
     """
 
-    label: str
-    value: Any
-    committed: bool | None = None
     ballot: Any = None
     after: tuple[str, ...] = ()
+
+    def __new__(
+        cls,
+        label: str,
+        value: Any,
+        committed: bool | None = None,
+        ballot: Any = None,
+        after: tuple[str, ...] = (),
+    ) -> Self:
+        self = super().__new__(cls, label, value, committed)
+        self.ballot, self.after = ballot, after
+        return self
 
 
 def status_problem(replica: Any) -> str:

@@ -1,6 +1,7 @@
 """Actions, branches, files and windows, without a browser."""
 
 import json
+import re
 import runpy
 from contextlib import suppress
 from pathlib import Path
@@ -277,6 +278,19 @@ def test_a_stored_exploration_of_format_1_opens():
 def test_a_stored_exploration_of_format_2_opens():
     run = Exploration.open(DATA / "exploration-2.json")
     assert run.results() == [("c1", "put x 1", "ok None")]
+
+
+def test_a_cell_unpacks_into_three_items_and_the_page_still_gets_its_ballot():
+    class Relabelled(Raft):
+        def describe_state(self, node):
+            return [("entry", value, done) for _, value, done in super().describe_state(node)]
+
+    def colours(protocol):
+        page = json.dumps(started(protocol)._branch.window(0), default=str)
+        return set(re.findall(r'\["(?:entry|1 term \d+)", "[^"]*", \w+, (\w+), \[\]\]', page))
+
+    assert colours(Relabelled()) == {"null"}
+    assert colours(Raft()) - {"null"}
 
 
 def test_a_detail_without_effect_is_refused_except_in_a_file():

@@ -83,12 +83,13 @@ class _Side:
         if (own := twin.params.describe_state(twin)) is None:
             names = [name for name in twin.durable_ if name in fields]
             found["durable"] = sorted(names, key=lambda name: fields[name] == twin.defaults_[name])
-        cells = default_cells(twin, view) if own is None else [Cell(*each) for each in own]
+        cells = default_cells(twin, view) if own is None else list(own)
         found["more"] = len(cells) > CELLS_MAX
-        for label, value, committed, ballot, after in cells[-CELLS_MAX:]:
-            committed = None if view.status == "down" else committed
-            text = self.renderer.summary(value)
-            found["cells"].append([label, text, committed, _colour(ballot), after])
+        for each in cells[-CELLS_MAX:]:
+            cell = each if isinstance(each, Cell) else Cell(*each)
+            committed = None if view.status == "down" else cell.committed
+            text = self.renderer.summary(cell.value)
+            found["cells"].append([cell.label, text, committed, _colour(cell.ballot), cell.after])
         return found
 
     def changes(self, views: dict[str, View]) -> Json:
