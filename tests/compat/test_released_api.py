@@ -14,6 +14,7 @@ from concur import CRAQ, Honu, Paxos, Raft, Simulation
 from concur._internal.moved import CLASSES, MOVED, RENAMED
 from concur.machines.kv import Put
 from concur.node import Config
+from concur.parts import QuorumReads, SlicedExecution, Snapshots
 from concur.protocols.raft import RaftClient
 from concur.protocols.raft.replica import Replica
 from tests.cli.helpers import concur
@@ -157,3 +158,19 @@ def test_a_honu_replica_keeps_the_hooks_of_its_pulls():
 def test_replacing_the_log_tag_still_takes_effect():
     assert replace(Paxos.tags, log=True).log
     assert not replace(Raft.tags, log=False).runs_machine
+
+
+def test_execution_does_not_shadow_the_executed_index_of_a_mixin():
+    class ReadsByCommand(QuorumReads):
+        def executed_index(self):
+            return self.executed
+
+    class Mine(SlicedExecution, ReadsByCommand): ...
+
+    assert Mine.executed_index is ReadsByCommand.executed_index
+
+
+def test_the_longest_round_trip_is_unknown_until_a_replica_declares_it():
+    replica = Replica("r1", Raft(), Config.of(Raft().roles(), 3, 1))
+    assert Snapshots.round_trip_max_s(replica) == 0
+    assert replica.round_trip_max_s() == Raft().election_timeout_s[0]

@@ -71,10 +71,6 @@ class Execution(Snapshots[L]):
                 self.take_snapshot(mark)
         return size
 
-    def executed_index(self) -> int:
-        """Return the index of the last executed entry, as `QuorumReads` needs it."""
-        return self.committed
-
 
 class SlicedExecution(Execution[L]):
     """Execution in bounded steps. The protocol implements `execute_next` and `on_slice_executed`,

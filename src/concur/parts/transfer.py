@@ -35,7 +35,7 @@ from concur.features import QUOTAS
 from concur.logs import Mark
 from concur.messages import COUNT_MAX, Command, Message, digest, encode
 from concur.node import Node, on, seconds
-from concur.parts.parameters import LOG_ENTRIES_MAX, HeartbeatProtocol, L, LogProtocol
+from concur.parts.parameters import LOG_ENTRIES_MAX, L, LogProtocol
 from concur.parts.snapshot_decoder import decode_steps, running_digest, state_header
 
 SNAPSHOT_BYTES_MAX = (1 << 63) - 1
@@ -234,12 +234,8 @@ class Snapshots(Node[L]):
         return None
 
     def round_trip_max_s(self) -> float:
-        """Return the longest round trip under which the protocol makes progress; 0 if unknown.
-
-        For a `HeartbeatProtocol`, the default is its shortest election timeout.
-        """
-        params = self.params
-        return params.election_timeout_s[0] if isinstance(params, HeartbeatProtocol) else 0.0
+        """Return the longest round trip under which the protocol makes progress; 0 if unknown."""
+        return 0.0
 
     def snapshot_sources(self) -> tuple[str, ...]:
         """Return the replicas that may hold a snapshot."""

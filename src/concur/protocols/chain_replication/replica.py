@@ -530,6 +530,9 @@ class Replica(
         """Return the index that must be executed before the read `body` is served."""
         return self.read_index()
 
+    def executed_index(self) -> int:
+        return self.committed
+
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         return len(replicas) > len(self.config.members) // 2
 

@@ -210,6 +210,9 @@ class Replica(
     def executed_mark(self) -> Mark | None:
         return self.committed, ""
 
+    def round_trip_max_s(self) -> float:
+        return self.params.election_timeout_s[0]
+
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return mark[0] > self.committed
 

@@ -972,6 +972,9 @@ class Replica(
         if not fits or not covers(union(done.prefixes()), union(checkpoint.cut, self.floor)):
             raise BadInput(f"snapshot {snapshot.index}: not taken at a checkpoint of this cluster")
 
+    def round_trip_max_s(self) -> float:
+        return self.params.election_timeout_s[0]
+
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return mark[0] > self.checkpoint.count
 

@@ -302,6 +302,9 @@ class Replica(Execution["Mu"], QuorumReads["Mu"], Rejoining["Mu"]):
         """
         return max(self.last_adopted, self.committed)
 
+    def executed_index(self) -> int:
+        return self.committed
+
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         return len(replicas) >= self.majority
 

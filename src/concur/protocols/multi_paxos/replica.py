@@ -732,6 +732,9 @@ class Replica(
         """
         return max(self.last_inherited, self.committed)
 
+    def executed_index(self) -> int:
+        return self.committed
+
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         return self.quorums.is_phase2(replicas)
 
@@ -799,6 +802,9 @@ class Replica(
 
     def executed_mark(self) -> Mark | None:
         return self.committed, ""
+
+    def round_trip_max_s(self) -> float:
+        return self.params.election_timeout_s[0]
 
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return self.phase == FOLLOWING and mark[0] > self.committed

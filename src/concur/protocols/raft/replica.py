@@ -1097,6 +1097,9 @@ class Replica(
         """
         return max(self.term_start, self.committed)
 
+    def executed_index(self) -> int:
+        return self.committed
+
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         # The first element is this server's address, but quorums count names.
         return self.configuration.quorums.is_phase1((self.name, *replicas[1:]))
@@ -1160,6 +1163,9 @@ class Replica(
             self.follow_leader(source, m.term)
         if m.index > self.committed:
             self.fetch_snapshot(source)
+
+    def round_trip_max_s(self) -> float:
+        return self.params.election_timeout_s[0]
 
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return self.role != LEADER and mark[0] > self.committed and mark[0] >= self.log.base.index

@@ -474,6 +474,9 @@ class BaseReplica(
         """
         return max(self.start, self.committed)
 
+    def executed_index(self) -> int:
+        return self.committed
+
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         return self.is_quorum(replicas)
 
@@ -982,6 +985,9 @@ class BaseReplica(
         # A snapshot must record the configuration of the epoch in which its state was executed.
         behind = self.awaits_disk or self.committed < self.configuration.start
         return None if behind else (self.committed, "")
+
+    def round_trip_max_s(self) -> float:
+        return self.params.election_timeout_s[0]
 
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return mark[0] > self.committed and not self.leads()

@@ -271,6 +271,9 @@ class LogServer(Loglet, SlicedExecution[NativeLoglet], LeaderLiveness[NativeLogl
     def read_index(self) -> int:
         return self.committed
 
+    def executed_index(self) -> int:
+        return self.committed
+
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         return len(replicas) >= self.majority
 
@@ -374,6 +377,9 @@ class LogServer(Loglet, SlicedExecution[NativeLoglet], LeaderLiveness[NativeLogl
 
     def executed_mark(self) -> Mark | None:
         return self.committed, ""
+
+    def round_trip_max_s(self) -> float:
+        return float(self.params.election_timeout_s[0])
 
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return mark[0] > self.committed and not self.sequencing

@@ -579,6 +579,9 @@ class Replica(MetaStore["VirtualLog"], Snapshots["VirtualLog"], Recoverable["Vir
     def is_ahead(self, index: int, mark: Mark) -> bool:
         return mark[0] > max([self.current.number, self.base, *(s.mark[0] for s in self.saving)])
 
+    def round_trip_max_s(self) -> float:
+        return self.params.election_timeout_s[0]
+
     def check_snapshot(self, snapshot: Snapshot) -> None:
         segment = segment_in(snapshot)
         if (segment.number, segment.start) != (snapshot.mark[0], snapshot.index):

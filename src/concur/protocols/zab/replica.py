@@ -571,6 +571,9 @@ class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"], Rec
         """
         return self.committed
 
+    def executed_index(self) -> int:
+        return self.committed
+
     def is_read_quorum(self, replicas: tuple[str, ...]) -> bool:
         return len(replicas) >= self.majority
 
@@ -582,6 +585,9 @@ class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"], Rec
 
     def executed_mark(self) -> Mark | None:
         return None if self.installing else (self.committed, str(self.epoch_at(self.committed)))
+
+    def round_trip_max_s(self) -> float:
+        return self.params.election_timeout_s[0]
 
     def check_snapshot(self, snapshot: Snapshot) -> None:
         if snapshot.members != self.config.members:
