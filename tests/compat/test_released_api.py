@@ -174,3 +174,9 @@ def test_the_longest_round_trip_is_unknown_until_a_replica_declares_it():
     replica = Replica("r1", Raft(), Config.of(Raft().roles(), 3, 1))
     assert Snapshots.round_trip_max_s(replica) == 0
     assert replica.round_trip_max_s() == Raft().election_timeout_s[0]
+
+
+def test_honus_record_layer_exports_its_released_names():
+    records = importlib.import_module("concur.protocols.honu.records")
+    classes = {"Change", "FeedTruncated", "Retention", "State", "VersionUnavailable"}
+    assert classes | {"KEY_BYTES_MAX", "get_at", "history", "mark", "unqualify"} <= {*dir(records)}
