@@ -1,7 +1,17 @@
-"""The former path of `gallery/three_sites.py`. Running or importing it does the same."""
+"""The former path of `gallery/three_sites.py`, with its former entry point."""
 
 import runpy
+import sys
 from pathlib import Path
 
-moved = Path(__file__).parent / "gallery" / "three_sites.py"
-globals().update(runpy.run_path(str(moved), run_name=__name__))
+gallery = runpy.run_path(str(Path(__file__).parent / "gallery" / "three_sites.py"))
+open_site, work = gallery["open_site"], gallery["work"]
+
+
+def main(folder: Path) -> None:
+    if status := gallery["run"](folder, seed=0):
+        sys.exit(status)
+
+
+if __name__ == "__main__":
+    sys.exit(gallery["main"]())

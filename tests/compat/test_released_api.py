@@ -17,6 +17,7 @@ from concur.node import Config
 from concur.parts import QuorumReads, SlicedExecution, Snapshots
 from concur.protocols.raft import RaftClient
 from concur.protocols.raft.replica import Replica
+from examples import three_sites, worker_pool
 from tests.cli.helpers import concur
 
 API = json.loads(Path(__file__).with_name("api.json").read_text())
@@ -180,3 +181,9 @@ def test_honus_record_layer_exports_its_released_names():
     records = importlib.import_module("concur.protocols.honu.records")
     classes = {"Change", "FeedTruncated", "Retention", "State", "VersionUnavailable"}
     assert classes | {"KEY_BYTES_MAX", "get_at", "history", "mark", "unqualify"} <= {*dir(records)}
+
+
+def test_the_moved_examples_keep_their_entry_points(tmp_path, capsys):
+    three_sites.main(tmp_path)
+    assert "visits: 3" in capsys.readouterr().out
+    assert inspect.iscoroutinefunction(worker_pool.main)
