@@ -231,6 +231,25 @@ def test_salvage_passes_a_damaged_entry_that_another_snapshot_covers(tmp_path):
     runs(main)
 
 
+def test_salvage_keeps_the_newer_snapshot_of_a_retired_storage(tmp_path):
+    async def main():
+        async with nodes(tmp_path) as cluster:
+            await fill(cluster, tmp_path)
+            await take_snapshot(cluster.servers["r3"])
+            await cluster.crash("r3")
+            async with await AsyncClient.connect(tmp_path / "cluster") as client:
+                await client.propose(Put("e", VALUES["a"].replace("a", "e")))
+            server = cluster.servers["r1"]
+            await async_until(lambda: "e" in server.replica.machine_state)
+            await take_snapshot(server)
+            server.lineage.retire("outdated", BadInput("a peer has seen a later state"))
+        spoil(folder(cluster, "r1"), b"<e>")
+        plan = Recovery(salvaged(folder(cluster, name), None, {}) for name in ("r1", "r3"))
+        assert [*plan.survivors[plan.source].state] == [*"abcde"]
+
+    runs(main)
+
+
 def test_salvage_does_not_join_a_log_to_the_snapshot_of_a_forked_copy(tmp_path):
     """Both copies elect a leader for the same term, so their entries have equal positions."""
     live = tmp_path / "cluster"

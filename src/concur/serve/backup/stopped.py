@@ -247,7 +247,8 @@ class Storage:
         """Use the newest snapshot among `others` that reaches this log, and is of its history."""
         base = self.image.get(("", "log"), Log()).base.index
         peers = (s for s in others if not s.problems and s.cluster_id == self.cluster_id)
-        lenders = (s for s in peers if "" in s.snapshots and "retired" not in s.facts)
+        trusted = (s for s in peers if s is not self and "retired" not in s.facts)
+        lenders = (s for s in (self, *trusted) if "" in s.snapshots)
         for lender in sorted(lenders, key=lambda each: -each.snapshots[""].mark[0]):
             if lender is self or lender.snapshots[""].mark[0] < base:
                 return
