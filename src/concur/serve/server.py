@@ -316,7 +316,7 @@ class Server:
         gateways = sum(bool(server.config.listen.redis or server.etcd) for server in servers)
         for server in servers:
             server.addresses["peers"] = peers
-            tls = listener_context(*files[:2]) if files else None
+            tls = listener_context(*files) if files else None
             await server._start_group(tls, gateway_share(max(gateways, 1)))
         for name, address in self.nodes.items():
             if name != config.node:

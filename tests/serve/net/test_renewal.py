@@ -12,7 +12,7 @@ from concur.serve.client import AsyncClient
 from concur.serve.config import Listen, Security
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.net.addresses import split_address
-from concur.serve.net.tls import client_context, server_context
+from concur.serve.net.tls import client_context, server_context, verifying_context
 from concur.serve.ops.expiry import certificate_findings
 from concur.serve.ops.metrics import registry_of
 from concur.serve.ops.roll_call import roll_call
@@ -79,6 +79,27 @@ def test_nodes_and_clients_move_to_a_new_authority_and_forget_the_old(tmp_path, 
                 assert await client.read(Get(b"k")) == b"1"
 
     play(main)
+
+
+def test_the_redis_gateway_sends_the_intermediate_in_the_authority_file(tmp_path):
+    root = trustme.CA()
+    root.cert_pem.write_to_path(tmp_path / "root.pem")
+
+    def renew():
+        files = issue(tmp_path / "tls", root.create_child_ca())
+        root.cert_pem.write_to_path(files[2], append=True)
+        return files
+
+    async def main():
+        settings = {"listen": Listen(redis="127.0.0.1:0"), "security": Security(*renew())}
+        async with Named(tmp_path, "a", machine="redis", **settings) as cluster:
+            await cluster.start()
+            address, tls = cluster["a"].addresses["redis"], verifying_context(tmp_path / "root.pem")
+            assert await exchange(address, tls, b"QUIT\r\n") == (None, b"+OK\r\n")
+            renew()
+            assert await exchange(address, tls, b"QUIT\r\n") == (None, b"+OK\r\n")
+
+    playing_on("asyncio")(main)
 
 
 def test_the_etcd_gateway_still_offers_http2_after_a_renewal(tmp_path):

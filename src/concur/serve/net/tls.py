@@ -146,9 +146,12 @@ def server_context(certificate: str | Path, key: str | Path, authority: str | Pa
     return _context(ssl.PROTOCOL_TLS_SERVER, certificate, key, authority)
 
 
-def listener_context(certificate: str | Path, key: str | Path) -> Renewing:
-    """Return a context for an endpoint whose clients present no certificate. Raises BadInput."""
-    return _new_context(Renewing, ssl.PROTOCOL_TLS_SERVER).load(certificate, key)
+def listener_context(certificate: str | Path, key: str | Path, *authority: str | Path) -> Renewing:
+    """Return a context for an endpoint whose clients present no certificate. Raises BadInput.
+
+    OpenSSL completes the chain that it sends with the intermediate certificates in `authority`.
+    """
+    return _new_context(Renewing, ssl.PROTOCOL_TLS_SERVER).load(certificate, key, *authority)
 
 
 def verifying_context(
