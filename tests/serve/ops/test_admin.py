@@ -550,8 +550,11 @@ def test_bodies_and_heads_are_bounded(tmp_path: Path) -> None:
 
 def test_slow_and_silent_clients_are_disconnected(tmp_path: Path) -> None:
     async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
-        assert await send(address, b"") == b""
-        assert await send(address, b"GET /health HTTP/1.1\r\nHost: loc") == b""
+        now = asyncio.get_running_loop().time
+        for sent in (b"", b"GET /health HTTP/1.1\r\nHost: loc"):
+            deadline_s = now() + admin.http.limits.request_s
+            assert await send(address, sent) == b""
+            assert now() >= deadline_s, "dropped for another reason than being too slow"
         assert not admin.http.connections
 
     with_admin(main, tmp_path, limits=Limits(request_s=0.05))
