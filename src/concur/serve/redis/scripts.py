@@ -705,13 +705,9 @@ class ScriptRunner:
 
 
 def _note_keys(attempt: Attempt) -> None:
-    wanted, keys = (
-        attempt.job.wanted,
-        transactions.accessed(_MACHINE, attempt.calls[:RESERVED_KEYS_MAX]),
-    )
-    wanted.update(
-        [transactions.checksum(*key) for key in islice(keys, RESERVED_KEYS_MAX - len(wanted))]
-    )
+    keys = transactions.accessed(_MACHINE, attempt.calls[:RESERVED_KEYS_MAX])
+    room = RESERVED_KEYS_MAX - len(attempt.job.wanted)
+    attempt.job.wanted.update([transactions.checksum(*key) for key in islice(keys, room)])
 
 
 async def _settle(attempt: Attempt, outcome: Any) -> bool:
