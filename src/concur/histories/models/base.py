@@ -151,10 +151,12 @@ class Model(Machine[Any, Any]):
 
 
 class CollectionModel(Model):
-    """A collection whose `commands` insert a value, remove one and peek at one, in that order."""
+    """A collection with the commands `insertion`, which takes a value, `peek`, and a removal."""
 
     starts = ()
 
+    insertion: ClassVar[type[Any]]
+    peek: ClassVar[type[Any]]
     operations: ClassVar[dict[str, type[Any]]]
     """The command for each operation's name. A command's first name is its own."""
 
@@ -162,18 +164,20 @@ class CollectionModel(Model):
         return values_of(self, initial)
 
     def read_only(self, command: Any) -> bool:
-        return type(command) is self.commands[-1]
+        return type(command) is self.peek
 
     def command(self, f: str, key: Any, value: Any) -> Any:
         kind = self.operations.get(f)
-        inserts = kind is self.commands[0]
+        inserts = kind is self.insertion
         if kind is None or (inserts and (value is None or not is_storable(value))):
             raise self.unknown_event(f, key, value)
         return kind(frozen(value)) if inserts else kind()
 
     def event(self, command: Any) -> tuple[str, Any, Any]:
-        f = next(f for f, kind in self.operations.items() if type(command) is kind)
-        return f, None, getattr(command, "value", None)
+        for f, kind in self.operations.items():
+            if isinstance(command, kind):
+                return f, None, getattr(command, "value", None)
+        return super().event(command)  # a command that a subclass has added
 
 
 def any_value(model: Model, initial: Any) -> Any:

@@ -8,11 +8,7 @@ null if the queue is empty.
 from bisect import bisect_left
 from typing import Any
 
-from concur.histories.models.base import (
-    CollectionModel,
-    rank,
-    values_of,
-)
+from concur.histories.models.base import CollectionModel, rank, values_of
 from concur.histories.opaque import Opaque
 from concur.machines.base import MachineCommand
 
@@ -45,6 +41,7 @@ class PriorityQueueModel(CollectionModel):
 
     name = "priority-queue"
     commands = (Insert, DeleteMin, FindMin)
+    insertion, peek = Insert, FindMin
     operations = {"insert": Insert, "delete-min": DeleteMin, "find-min": FindMin}
     operations |= {"enqueue": Insert, "dequeue": DeleteMin, "peek": FindMin}
     if_empty = ("delete-min", "find-min", "dequeue", "peek")
@@ -57,7 +54,7 @@ class PriorityQueueModel(CollectionModel):
         return tuple(sorted(values, key=rank))
 
     def command(self, f: str, key: Any, value: Any) -> Any:
-        if f in self.blind and not _ordered(value):
+        if self.operations.get(f) is Insert and not _ordered(value):
             raise self.unknown_event(f, key, value, "floats and maps cannot be priorities")
         return super().command(f, key, value)
 

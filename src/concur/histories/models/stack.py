@@ -28,6 +28,7 @@ class StackModel(CollectionModel):
 
     name = "stack"
     commands = (Push, Pop, Peek)
+    insertion, peek = Push, Peek
     operations = {"push": Push, "pop": Pop, "peek": Peek}
     if_empty = ("pop", "peek")
     blind = ("push",)
