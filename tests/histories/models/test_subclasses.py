@@ -5,8 +5,10 @@ from typing import Any
 import pytest
 
 from concur.histories import History, check
-from concur.histories.models import PriorityQueueModel, StackModel
+from concur.histories.models import KvModel, PriorityQueueModel, QueueModel, StackModel
 from concur.machines.base import MachineCommand
+from concur.machines.kv import Append, Put
+from concur.machines.queue import Dequeue
 from tests.histories.helpers import Call, history_of
 
 
@@ -39,3 +41,27 @@ def test_an_added_command_takes_effect(base: Any, insert: str, is_first: bool) -
     for seen in (1, None):
         history = serial((insert, 1, None), ("clear", None, None), ("peek", None, seen))
         assert check(history, Clearable()).valid is (seen is None)
+
+
+def test_the_lookahead_of_a_store_does_not_overrule_a_subclass() -> None:
+    class Prepending(KvModel):
+        def apply(self, state: Any, command: Any) -> Any:
+            if type(command) is Append:
+                command = Put(command.key, command.value + state.get(command.key, ""))
+            return super().apply(state, command)
+
+    for seen in ("ba", "ab"):
+        history = serial(("append", "a", None), ("append", "b", None), ("get", None, seen))
+        assert check(history, Prepending()).valid is (seen == "ba")
+
+
+def test_the_lookahead_of_a_queue_does_not_overrule_a_subclass() -> None:
+    class Skipping(QueueModel):
+        def apply(self, state: Any, command: Any) -> Any:
+            if type(command) is Dequeue:
+                state, _ = super().apply(state, command)
+            return super().apply(state, command)
+
+    for seen in (2, 1):
+        history = serial(("enqueue", 1, None), ("enqueue", 2, None), ("dequeue", None, seen))
+        assert check(history, Skipping()).valid is (seen == 2)

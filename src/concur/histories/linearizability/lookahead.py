@@ -70,7 +70,6 @@ class Fact(NamedTuple):
     """One operation of the object, as a prospect sees it. `entry` is its number in the search."""
 
     entry: int
-
     command: Any
     type: str  # ok, info, or fail
     result: Any

@@ -144,6 +144,9 @@ class Search:
         self._layout([(entry_of[p], returns) for _, p, returns in timeline.events(positions)], ops)
 
         start = getattr(specification, "start", None)
+        # Both rules predict what `apply` does, so they are unsound if a subclass overrides it.
+        apply = getattr(type(specification), "apply", None)
+        looks_ahead = looks_ahead and apply in (KeyValue.apply, KvModel.apply, Queue.apply)
         self._lookahead: Lookahead | None = None
         if looks_ahead and (type(specification) is KeyValue or isinstance(specification, KvModel)):
             self._lookahead = partial(kv_lookahead, absent=start)
