@@ -6,13 +6,7 @@ from typing import Any
 
 from concur._internal.plural import counted
 from concur.verify.budget import Meter, StoppedBy
-from concur.verify.exploration import (
-    Exploration,
-    Inconsistent,
-    Moment,
-    Strategy,
-    coverage,
-)
+from concur.verify.exploration import Exploration, Inconsistent, Moment, Strategy, coverage
 from concur.verify.model import Model
 
 

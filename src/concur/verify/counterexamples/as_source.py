@@ -145,7 +145,6 @@ def _listed(items: list[str], depth: int) -> str:
 
 def _repr(value: Any) -> str:
     """Return `repr(value)`, preferring double quotes for a string."""
-
     plain = repr(value)
     return f'"{plain[1:-1]}"' if isinstance(value, str) and '"' not in plain else plain
 

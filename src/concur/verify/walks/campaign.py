@@ -67,7 +67,7 @@ def walk_many(
     )
     searches = 0
     try:
-        for found, search.path in stream:
+        for found, path in stream:
             searches += 1
             search.unique += found.unique_states
             search.transitions += found.transitions
@@ -76,7 +76,7 @@ def walk_many(
                 counts = search.unique, search.transitions, 0, search.depth
                 progress(Progress(*counts, search.meter.seconds, "walks"))
             if found.verdict == "violated":
-                search.violation = found.property, found.reason
+                search.violation, search.path = (found.property, found.reason), path
                 break
             if found.stopped_by or search.unique > search.meter.states_max:
                 search.stopped_by = found.stopped_by or "states"
