@@ -16,7 +16,7 @@ commands bypass the log if the protocol has a read path. All state is volatile: 
 is a new client, and uses no session name of an earlier incarnation.
 """
 
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -27,7 +27,7 @@ from concur.machines.base import LongRunning
 from concur.machines.batch import Batch
 from concur.messages import Command, Message, SessionName, decode
 from concur.node import Node, invariant, on, seconds
-from concur.parts.parameters import L
+from concur.parts.parameters import L, LogProtocol
 from concur.sessions import IN_FLIGHT_MAX, opening
 from concur.values import Map
 
@@ -444,4 +444,4 @@ class ReadModeClient(Client[L]):
 
 
 told_apart = asymmetric_replicas  # the released name
-C = L  # the released name
+C = TypeVar("C", bound=LogProtocol)  # the released name of L

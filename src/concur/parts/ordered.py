@@ -15,7 +15,7 @@ It relies on no controller, disk or clock for its session number.
 """
 
 from abc import abstractmethod
-from typing import Annotated, Any
+from typing import Annotated, Any, TypeVar
 
 import msgspec
 
@@ -24,7 +24,7 @@ from concur.messages import NOOP, Command, Message
 from concur.node import SECOND, Node, invariant, on
 from concur.parts.batching import COMMAND_BYTES_MAX
 from concur.parts.client import Reply, Request
-from concur.parts.parameters import L
+from concur.parts.parameters import L, LogProtocol
 from concur.parts.reorder import ReorderBuffer
 from concur.status import ReplicaStatus
 
@@ -306,4 +306,4 @@ class Receiver(Node[L]):
         return len(self.early.held) <= EARLY_MAX and 0 <= self.early.size_bytes <= EARLY_BYTES_MAX
 
 
-P = L  # the released name
+P = TypeVar("P", bound=LogProtocol)  # the released name of L

@@ -49,7 +49,7 @@ from concur.parts.client import (
     Reply,
     Request,
 )
-from concur.parts.parameters import ONE_SITE_S, L, amount, duration, setting
+from concur.parts.parameters import ONE_SITE_S, L, LogProtocol, amount, duration, setting
 from concur.search_hints import SearchContext, SearchSpace
 from concur.values import Map
 
@@ -529,4 +529,4 @@ class RoutedClient(Client[L], Router):
         super()._remove(operation)
 
 
-C = L  # the released name
+C = TypeVar("C", bound=LogProtocol)  # the released name of L
