@@ -155,7 +155,7 @@ class StoreModel:
             self.requested += 1
             self.save(self.requested)
         else:
-            store.journal.compact()
+            store.compact()
 
     def save(self, index: int) -> None:
         store = self.store

@@ -120,7 +120,7 @@ class Fullness(Service):
         room = (self._spare + self._headroom // 2) // JOURNAL_COPIES
         if self._spare <= 0:
             room = 0
-            store.journal.compact()  # deletes, probes and some reads still go through it
+            store.compact()  # deletes, probes and some reads still go through it
         self._capacity.report("disk", room)
 
     # --- freeing space ----------------------------------------------------------------------------

@@ -452,6 +452,10 @@ class Store:
         if self.saver.retry_at is not None:
             self.saver.start()
 
+    def compact(self) -> None:
+        """Start a new journal segment soon, if that would free space. Full ones rotate anyway."""
+        self.journal.compact()
+
     def rewrite_journal(self) -> Iterator[bool]:
         """Compact the journal now, with one sync for each True. Raises SyncFailed."""
         self.finish_steps()
