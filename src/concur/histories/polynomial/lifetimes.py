@@ -40,6 +40,23 @@ NO_POSITION = -2
 class Lifetime:
     """The operations on one value, and the moments between which it must be present."""
 
+    __slots__ = (
+        "accesses",
+        "called",
+        "from_op",
+        "insert",
+        "number",
+        "present_from",
+        "present_until",
+        "removed_by",
+        "seen",
+        "seen_by",
+        "until_op",
+        "used",
+        "used_by",
+        "value",
+    )
+
     def __init__(self, value: Any, insert: int, called: int, returned: int, end: int) -> None:
         self.number = 0  # index in `Lifetimes.all`
         self.value = value
