@@ -3,6 +3,7 @@
 This serves traces whose run has changed. A trace holds steps only, so the record is less exact
 than that of a replay: a message goes from the step that sends a message to the step that handles an
 equal one, a message that no step handles counts as lost, and faults count as scheduled.
+The time of a crash is unknown, and so are the losses of a multicast to a whole role.
 """
 
 import re

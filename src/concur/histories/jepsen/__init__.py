@@ -39,6 +39,13 @@ The results deliberately differ from Jepsen's in these cases:
 * `total_queue`: a pending drain may have taken any values. Jepsen throws an exception.
 * `counter`: amounts may be negative. Jepsen rejects them.
 * `bank`: unless the total is given, it is the most common one. Jepsen takes it from the test.
+* `kafka`: an acknowledged message that no poll returned or passed over is lost only if a final poll
+  shows that, and otherwise the verdict is "unknown". A skip after a failed poll without a result
+  is accepted, since Maelstrom's client may have advanced. Jepsen rejects both.
+* `kafka`: a polled message must still be in the final polls, and a process's sends must not go
+  backwards across an `assign`. Jepsen requires neither.
+* `kafka`: cycles with a write-write dependency, and the order between a subscriber's polls, are not
+  checked. Jepsen reports such anomalies, and allows them.
 """
 
 from collections.abc import Callable

@@ -55,7 +55,7 @@ Position = tuple[int, Operation]  # the next offset to poll, and the operation t
 def kafka(history: History) -> Tally:
     """Check that each key is one log, which polls return in order and without omissions.
 
-    Offsets may be sparse and polls may lag. docs/reference/histories.md lists the anomalies.
+    Offsets may be sparse and polls may lag. `ANOMALIES` describes each anomaly.
 
     Parameters
     ----------

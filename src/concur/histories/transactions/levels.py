@@ -79,7 +79,11 @@ ON_REQUEST: dict[str, Level] = {
         Level("strong-read-committed", Isolation.READ_COMMITTED, Ordering.REAL_TIME),
     )
 }
-"""The levels that are checked only by name."""
+"""The levels that are checked only by name.
+
+Read uncommitted orders only `ok` transactions: a dirty read does not prove that an `info`
+committed. It finds a dirty write of a register only if the overwritten transaction reads it.
+"""
 
 ALIASES = {
     "transactional-causal": "causal",

@@ -14,6 +14,7 @@ Caveats: neither of CM and causal convergence implies the other. If values repea
 lets a read be explained by one write in its own order, and by another write in the order of a later
 access. A reads-from assignment that passes then proves CM. If none passes, that proves a violation
 only if none passes CC either; otherwise the verdict is "unknown".
+Ahamad et al. require one assignment for all processes, which is stronger only if values repeat.
 """
 
 from collections.abc import Sequence
