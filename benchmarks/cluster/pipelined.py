@@ -1,11 +1,12 @@
-"""Compare the rate of pipelined SETs with that of a single Redis server that syncs every write.
+"""Compare plain and pipelined SETs with those of a single Redis server that syncs every write.
 
-redis-benchmark sends pipelines of 128-byte values over 10,000 keys, on 50 connections to the
-leader. The systems alternate within each repetition, after one that is not measured.
+redis-benchmark sends 128-byte values over 10,000 keys, on 50 connections to the leader.
+The systems and the depths of the pipeline alternate within each repetition, after a warm-up.
 """
 
 import argparse
 import sys
+from itertools import product
 from statistics import median
 
 from benchmarks.cluster.harness.processes import cpu_s
@@ -31,25 +32,28 @@ def main() -> int:
 
 async def run(args: argparse.Namespace) -> int:
     names = [*(args.systems or ["raft"]), "redis"]
-    rates: dict[str, list[float]] = {name: [] for name in names}
-    table = Table("system:<20 | SETs/s:9,.0f | CPU us per SET, each node:<26 | calibration:<1")
+    depths = sorted({1, args.pipeline})
+    rates: dict[tuple[int, str], list[float]] = {key: [] for key in product(depths, names)}
+    table = Table(
+        "system:<20 | depth:5 | SETs/s:9,.0f | CPU us per SET, each node:<26 | calibration:<1"
+    )
     with running(names, args.dir) as systems:
         if len(systems) < len(names):
             return 1
         table.heading()
-        for repetition in range(args.repeat + 1):
+        for repetition, depth in product(range(args.repeat + 1), depths):
             for name, system in zip(names, systems, strict=True):
                 (leader,) = system.addresses(spread=False)
                 before = list(map(cpu_s, system.pids))
-                rate = sets_per_s(leader, args.requests, KEYS, 128, args.pipeline)
+                rate = sets_per_s(leader, args.requests, KEYS, 128, depth)
                 used = [cpu_s(pid) - was for pid, was in zip(system.pids, before, strict=True)]
                 if repetition:
-                    rates[name].append(rate)
+                    rates[depth, name].append(rate)
                     costs = " ".join(f"{each / args.requests * 1e6:.1f}" for each in used)
-                    table.row(name, rate, costs, host_calibration(args.dir))
-    for name in names:
-        ratio = median(rates[name]) / median(rates["redis"])
-        print(f"{name}: median {median(rates[name]):,.0f} SETs/s, {ratio:.2f} of Redis")
+                    table.row(name, depth, rate, costs, host_calibration(args.dir))
+    for (depth, name), own in rates.items():
+        ratio = median(a / b for a, b in zip(own, rates[depth, "redis"], strict=True))
+        print(f"{name}, depth {depth}: median {median(own):,.0f} SETs/s, {ratio:.2f} of Redis")
     return 0
 
 
