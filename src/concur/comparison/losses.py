@@ -111,7 +111,10 @@ class Loss(msgspec.Struct, frozen=True):
         return sorted(value for value in values if value is not None)
 
     def as_json(self) -> dict[str, Any]:
-        """Return the attributes without `runs`, the outage's distribution and the bottleneck."""
+        """Return the attributes without `runs`, the outage's distribution and the bottleneck.
+
+        The distribution is `trials`, `outage_s_median`, and `outage_s_high` at `outage_percentile`.
+        """
         fields = msgspec.structs.asdict(self) | {"leaders": list(self.leaders)}
         return {name: value for name, value in fields.items() if name != "runs"} | {
             "trials": len(self.trials),

@@ -201,7 +201,11 @@ class Row(msgspec.Struct, frozen=True):
         }
 
     def as_json(self) -> dict[str, Any]:
-        """Return the row as `concur compare --json` prints it; a missing metric is null."""
+        """Return the row as `concur compare --json` prints it; a missing metric is null.
+
+        Most keys are the names of metrics and attributes. `replicas` counts the voters, `clients`
+        the clients that sent the load, and `leader_regions_at_end` has a region for each seed.
+        """
         row: dict[str, Any] = {"protocol": self.protocol}
         row |= {name: self.figures.get(name) for name in ROW_METRICS}
         for name in ("commands", "rejected"):

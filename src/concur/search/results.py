@@ -118,7 +118,10 @@ class Trial(msgspec.Struct, frozen=True):
         return self.row.reason or "; ".join(miss.text for miss in self.misses)
 
     def as_json(self) -> dict[str, Any]:
-        """Return the trial as `concur search --json` prints it."""
+        """Return the trial as `concur search --json` prints it.
+
+        `metrics` are those without a loss. `worst` has the highest values with or without one.
+        """
         row = self.row
         return {
             "protocol": row.protocol,
@@ -284,7 +287,11 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
         return columns
 
     def as_json(self) -> dict[str, Any]:
-        """Return the result as `concur search --json` prints it."""
+        """Return the result as `concur search --json` prints it.
+
+        Most keys are the names of attributes. `results` holds `columns()`, and `client_path` is
+        "python" or "gateway". With `--rehearse`, the command adds `rehearsal`.
+        """
         given, best = self.setting, self.best
         return {
             "best": best and best.as_json(),

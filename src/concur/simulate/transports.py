@@ -11,7 +11,8 @@ that bandwidth once in each direction, and the transport decides whose packet is
 
 Queues have no limit, and the core has none except at shared links. `Link` still draws each
 message's delay and faults. A link that a role declares as a stream delivers in order under every
-transport.
+transport. A multicast sends one copy to each recipient. Lost messages and duplicates take no
+bandwidth, and a crash or a partition drops the sender's queued messages.
 
 **Paper.** B. Montazeri, Y. Li, M. Alizadeh, J. Ousterhout, "Homa: A Receiver-Driven Low-Latency
 Transport Protocol Using Network Priorities" (SIGCOMM 2018).
