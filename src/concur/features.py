@@ -2,6 +2,21 @@
 
 A cluster runs at the lowest level among its members, and uses nothing that needs a higher one.
 Commands and messages declare theirs as `feature_level` (docs/guides/upgrades.md).
+
+To add a feature, first add a level here and in that guide if the last release has `LATEST`. Then:
+
+* A new command sets `feature_level`. For a new field or value, the machine's `level_of` returns
+  the level. No level makes it safe to change a command's result or effect: add a new command.
+* A new message sets `feature_level`, and a node does without it while `self.feature_level` is
+  lower. Clients may be older than all nodes, so they get a new message only in reply to one.
+* A new parameter goes into `later_parameters`, so that `/status` omits its default, which an
+  older client would reject.
+* `Machine.snapshot` keeps writing the old format, and `Machine.snapshot_pieces` chooses by level.
+* Before storing or sending anything else that an older node would misread, a protocol observes
+  `USES_LEVEL`, and a server calls `server.upgrades.require`.
+* A server submits its own commands through `server.upgrades.submitter().submit`.
+
+`pytest -m long tests/serve/lifecycle/test_rolling_upgrade.py` upgrades from each earlier release.
 """
 
 FIRST = 1

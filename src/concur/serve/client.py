@@ -442,7 +442,7 @@ class AsyncClient:
             A read-only command of the cluster's state machine.
         consistency : str, optional
             By default the read takes the protocol's read path, and has the consistency that the
-            protocol declares. For all built-in protocols that is "linearizable": the read reflects
+            protocol declares. For Raft and most others, that is "linearizable": the read reflects
             every command that completed before it began. Name the model to insist on it. A
             "local" read uses one node's current state, which may be stale; successive local reads
             may reach different nodes and so go back in time.

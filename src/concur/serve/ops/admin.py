@@ -14,7 +14,7 @@
 | `POST /add?node=d&address=db4:7101` | add a node; 200 once it votes, if it is running |
 | `POST /move?node=d&address=db5:7101` | change its address; 200 once a majority stores it |
 | `POST /remove?node=d` | remove a node for good; 200 once it is out |
-| `POST /limits?store_bytes=1048576` | change limits of the coordination store; 200 with all three |
+| `POST /limits?store_bytes=1048576` | change limits of the coordination store; 200 with all four |
 
 **Authorisation.** A `POST` needs the header `Authorization: Bearer TOKEN` even on loopback, which
 every local program and web page can reach. Beyond loopback, `/metrics` and `/status` need it too.
