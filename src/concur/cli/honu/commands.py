@@ -40,6 +40,8 @@ concur honu get data users/ann
 
 concur honu get tokyo users/ann --ticket "$(concur honu put paris users/ann admin)"
 
+With --json, a value that is not UTF-8 appears as value_base64.
+
 Exit status: 0 if the key has a value, 1 if not, 2 for bad input, 3 if the ticket timed out."""
 
 PUT_EXAMPLES = """Examples:

@@ -32,7 +32,7 @@ class Retention(msgspec.Struct, frozen=True, array_like=True):
     ----------
     keep : {"all", "one", "window", "landmarks"}, default "all"
         "one" keeps only the current version. "window" keeps a version until it has been superseded
-        for `window_s`. "landmarks" also keeps the last version of each burst of writes. Both keep
+        for `window_s`. "landmarks" also keeps the last version of each burst of writes. All keep
         marked versions.
     window_s : float, default 0
         Seconds for which a superseded version stays.
