@@ -25,7 +25,10 @@ class ProgramNode(AsyncNode):
     instance: int
 
     async def pause(self, for_s: float, instance: int | None = None) -> None:
-        """Freeze `instance`, by default this one, for `for_s` seconds, like SIGSTOP."""
+        """Freeze `instance`, by default this one, for `for_s` seconds, like SIGSTOP.
+
+        Overlapping pauses end with the last. A task that pauses itself is the first to continue.
+        """
         raise NotImplementedError
 
     async def kill(self, instance: int | None = None, *, restart: bool = False) -> None:

@@ -215,6 +215,7 @@ class AsyncQueue(Recipe):
         ----------
         ttl_s : float, default 30
             How long a dead worker keeps its job. A live worker keeps it for as long as it needs.
+            A worker that dies while it waits delays one job by up to this long.
         timeout_s : float, optional
             How long to wait before raising `NotAcquired`; 0 tries once. Default: no limit.
         """
