@@ -1,4 +1,17 @@
-"""The methods of etcd's API: one function or stream class for each, and their paths."""
+"""The methods of etcd's API: one function or stream class for each, and their paths.
+
+Besides the differences in docs/guides/etcd.md, these corner cases differ from etcd 3.4.23:
+
+* Compacting at revision 0 fails. In a transaction, a negative revision means the current one.
+* A range with a sort target and a limit but no order sorts all keys, not the first `limit + 1`.
+* A watch from the compacted revision gets that revision's deletions and previous values.
+* A watcher that a compaction cancels frees its ID. The ID -1 is refused.
+* A progress request that finds a lagging watcher is answered later, not dropped.
+* TimeToLive reads a lease's time and its keys in two steps.
+* A repeated Lock or Campaign adds a revision. Their errors keep the store's status codes.
+* Of two errors that apply, either may be reported. Unknown sort options and comparisons are errors.
+* JSON with trailing text or with bytes as an array is refused. An unknown path gets 501.
+"""
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator

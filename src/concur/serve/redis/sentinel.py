@@ -1,7 +1,7 @@
 """Answer SENTINEL, so that clients find a node that serves.
 
 Every node is a sentinel, and names itself as the master, unless it is cut off or is a spare, which
-refuses blocking commands and subscriptions. Clients ask their sentinels in turn until one names a
+refuses subscriptions and some scripts. Clients ask their sentinels in turn until one names a
 master, so the nodes need not agree.
 """
 
