@@ -140,7 +140,7 @@ def test_a_saturated_protocol_has_no_cost():
     ("protocol", "options", "error"),
     [
         ("raft", {"prices": "example"}, "closed loop"),
-        ("dynamo", {"prices": "example", "workload": "ycsb-b:rate_total=9"}, "written_first"),
+        ("dynamo", {"prices": "example", "workload": "ycsb-b:rate_total=9"}, "use a trace"),
         ("epaxos", {"witness": "tokyo"}, "cannot have witnesses"),
         ("fast-paxos", {"read_replicas": "tokyo"}, "cannot have read replicas"),
         ("raft", {"witness": "tokyo", "leader": "tokyo"}, "only a witness"),
@@ -202,3 +202,11 @@ def test_the_traffic_of_a_weak_protocol_includes_its_records_without_prices():
 def test_up_says_where_the_region_of_a_role_goes(option):
     result = concur("up", "raft", "--network", "wan-3", option, "tokyo")
     assert "--replica-regions" in result.output
+
+
+def test_dynamo_gets_a_bill_with_the_workload_that_its_refusal_suggests(tmp_path):
+    trace = tmp_path / "trace.csv"
+    rows = [f"{i / 10},{'get' if i else 'put'},a,1000" for i in range(30)]
+    trace.write_text("\n".join(["time_s,f,key,value_bytes", *rows]))
+    found = compare("dynamo", network="wan-3", workload=trace, prices="example")
+    assert found.rows[0].cost_per_month > 0

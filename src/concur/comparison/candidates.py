@@ -103,7 +103,7 @@ def skip_reason(protocol: Protocol, given: Setting) -> str:
 def _lacks_records(protocol: Protocol, given: Setting) -> str:
     bytes_matter = given.prices or given.network.shared_links
     if bytes_matter and not protocol.serves_preloaded and any(given.workload.preload()):
-        return "starts empty and would send too little; give the workload written_first=true"
+        return "starts empty and would send too little; use a trace that writes its keys first"
     return ""
 
 
