@@ -233,9 +233,10 @@ def test_a_trace_replays_with_its_transport(tmp_path):
     assert plain.read_bytes().splitlines()[-1] != homa.read_bytes().splitlines()[-1]
 
 
-def test_compare_reports_the_transport():
-    words = "compare raft --network lan --seconds 0.1 --clients 1 --jobs 1 --transport fair --json"
-    assert "lan:transport=fair" in json.dumps(json.loads(concur(*words.split()).stdout))
+@pytest.mark.parametrize("command", ["compare raft", "search abd --replicas 3 --store none"])
+def test_a_report_names_the_transport(command):
+    words = f"{command} --network wan-3 --seconds 2 --clients 1 --jobs 1 --transport fair --json"
+    assert "wan-3:transport=fair" in json.dumps(json.loads(concur(*words.split()).stdout))
 
 
 def test_the_command_that_reproduces_a_case_has_the_transport():

@@ -49,7 +49,6 @@ def compare(
     ),
     *,
     conditions: Conditions,
-    transport: str | None = options.TRANSPORT,
     lose: list[str] | None = WORLD.option(
         "Also keep this region or zone down, or each-region or each-zone in turn, and show "
         "the outage and the settled latency. Several are lost one at a time.",
@@ -111,7 +110,7 @@ def compare(
         sweep_max=sweep_max,
         lose=options.joined(lose),
         seeds=options.seeds_of(seed, seeds),
-        **conditions.arguments(transport),
+        **conditions.arguments(),
     )
     try:
         with progress("comparing") as advance:

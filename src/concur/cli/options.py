@@ -21,12 +21,6 @@ NODES = Panel("Nodes")
 ONE_WAY = WORLD.switch(
     "The network's table holds one-way delays, not round trips. Short for FILE:one_way=true."
 )
-TRANSPORT = WORLD.option(
-    "Share each host's bandwidth among its messages: in order (stream), in turn (fair) or "
-    "shortest first (homa). Short for NETWORK:transport=NAME. Default: each pair of hosts has "
-    "the bandwidth to itself.",
-    "NAME",
-)
 MACHINE = WORLD.option(
     "The state machine: kv, register, counter, lock, queue, versioned, coordination (etcd) or "
     "package.module:Class. Default: the one that the workload is for.",
@@ -95,12 +89,19 @@ class Simulated(Options):
     check_s_max: float = RUN.option("Seconds of real time for checking one history.", default=60.0)
     machine: str | None = MACHINE
     one_way: bool = ONE_WAY
+    transport: str | None = WORLD.option(
+        "Share each host's bandwidth among its messages: in order (stream), in turn (fair) or "
+        "shortest first (homa). Short for NETWORK:transport=NAME. Default: each pair of hosts has "
+        "the bandwidth to itself.",
+        "NAME",
+    )
 
-    def arguments(self, transport: str | None = None) -> dict[str, Any]:
+    def arguments(self) -> dict[str, Any]:
         """Return the given options as keyword arguments."""
         from concur.simulate.networks import with_one_way, with_transport
 
         found = {k: joined(v) if isinstance(v, list) else v for k, v in self.given().items()}
+        transport = found.pop("transport", None)
         if found.pop("one_way", False) or transport is not None:
             network = with_one_way(self.network or "lan", self.one_way)
             found["network"] = with_transport(network, transport)
@@ -146,7 +147,7 @@ class Conditions(Simulated):
     )
     warmup_s: float | None = RUN.option(
         "Seconds at the start of the load that metrics leave out. Default: 0 for a trace, "
-        "otherwise a tenth and at most 2.",
+        "otherwise a tenth and at most 2, or 30 % where a search chooses the length of its runs.",
         flag="--warmup",
     )
 

@@ -71,7 +71,6 @@ def simulate(
     protocol: str = argument("A name from concur list, or package.module:Class.", "PROTOCOL"),
     *,
     conditions: CaseOptions,
-    transport: str | None = options.TRANSPORT,
     settings: list[str] | None = options.SETTINGS,
     seed: int | None = options.SEED,
     seeds: str | None = options.SEEDS,
@@ -112,7 +111,7 @@ def simulate(
             )
     one = as_protocol(protocol)
     options.with_settings([one], settings)
-    given = conditions.arguments(transport) | {"faults": conditions.faults.strip()}
+    given = conditions.arguments() | {"faults": conditions.faults.strip()}
     if conditions.workload is not None:
         _, machine = load_and_machine(conditions.workload, conditions.machine)
         given["machine"] = conditions.machine or machine.name

@@ -63,7 +63,7 @@ def check(
         "The consistency model: linearizable (default), sequential, causal, pram, "
         "k-atomic=2, bounded-staleness=100ms ..., or spectrum to check "
         "them all. For transactions: read-committed, read-atomic, causal, snapshot-isolation, "
-        "serializable, strict-serializable ..., by default all.",
+        "serializable, strict-serializable ..., by default the eleven main levels.",
         "NAME",
     ),
     format: str = INPUT.option(
