@@ -13,6 +13,7 @@ import pytest
 from concur import honu
 from concur.cli.honu import control
 from concur.crdts import Counter
+from concur.errors import BadInput
 from concur.honu.peers import answered_seeds, save_answered_seeds
 from concur.protocols.honu.removals import Removal
 from tests.cli.helpers import concur, concur_json, refused
@@ -158,10 +159,20 @@ def test_serve_passes_on_its_options(tmp_path):
         ("TLS certificate a.pem: cannot be read", "--tls", "a.pem", "a.key", "ca.pem"),
         ("pass --reconfigure", "--clock", "other/"),
         ("either --siblings or --clock", "--clock", "a", "--siblings", "a"),
+        ("either --conflicts", "--conflicts", "clock", "--siblings", "a"),
+        ("newest", "--conflicts", "newest"),
         ("interval", "--interval", "0"),
         ("priced", "--reward", "high"),
     ):
         assert message in refused("honu", "serve", str(tmp_path), "--listen", ANY_PORT, *options)
+
+
+def test_serve_can_have_the_policy_of_a_program_in_every_namespace(tmp_path):
+    with serving(tmp_path, "--conflicts", "clock"):
+        pass
+    honu.open(tmp_path, conflicts="clock").close()
+    with pytest.raises(BadInput, match="reconfigure"):
+        honu.open(tmp_path, conflicts={"": "clock"})
 
 
 def test_a_missing_or_foreign_directory_is_bad_input(tmp_path):

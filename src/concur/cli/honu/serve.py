@@ -67,6 +67,9 @@ def serve(
     prefix: list[str] | None = STORE.option(
         "Hold only the keys with this prefix; repeatable.", "TEXT"
     ),
+    conflicts: str | None = STORE.option(
+        "The conflict policy of all keys and namespaces: latest, clock or siblings.", "POLICY"
+    ),
     siblings: list[str] | None = STORE.option(
         "Keep concurrent values under this prefix; repeatable.", "PREFIX"
     ),
@@ -83,14 +86,16 @@ def serve(
         raise BadInput("expected --listen, --peer or both")
     if both := {*(siblings or ())} & {*(clock or ())}:
         raise BadInput(f"prefix {min(both)!r}: expected either --siblings or --clock")
-    conflicts = dict.fromkeys(siblings or (), "siblings") | dict.fromkeys(clock or (), "clock")
+    by_prefix = dict.fromkeys(siblings or (), "siblings") | dict.fromkeys(clock or (), "clock")
+    if by_prefix and conflicts is not None:
+        raise BadInput("expected either --conflicts, or prefixes with --siblings and --clock")
     log_to_stderr()
     logging.getLogger("concur.honu").setLevel(logging.INFO if verbose else logging.WARNING)
     try:
         db = honu.open(
             directory,
             prefixes=[*prefix] if prefix else None,
-            conflicts=conflicts or None,
+            conflicts=by_prefix or conflicts,
             **vars(site),
         )
     except (BadInput, honu.StorageError) as error:
