@@ -1,22 +1,26 @@
 """A node retries a snapshot that it failed to save."""
 
 import errno
+from types import SimpleNamespace
 
 import pytest
 
+from concur.errors import IndefiniteError
 from concur.parts import transfer
 from concur.parts.transfer import TakeSnapshot
+from concur.serve.ops.admin import Admin
 from concur.serve.storage import snapshots
 from tests.polling import async_until
 from tests.serve.backup.clusters import play, put
 from tests.serve.named import Named
 
 
+def no_space(*_):
+    raise OSError(errno.ENOSPC, "No space left on device")
+
+
 @pytest.mark.parametrize("protocol", ["raft", "virtual-log"])
 def test_a_failed_snapshot_is_replaced_although_nothing_is_written(tmp_path, monkeypatch, protocol):
-    def no_space(*_):
-        raise OSError(errno.ENOSPC, "No space left on device")
-
     monkeypatch.setattr(transfer, "LARGE_BYTES", 1)
     monkeypatch.setattr(snapshots, "RETRY_S", 0.05)
 
@@ -34,5 +38,22 @@ def test_a_failed_snapshot_is_replaced_although_nothing_is_written(tmp_path, mon
             await async_until(
                 lambda: server.replica_status().snapshot_index == server.replica.executed
             )
+
+    play(scenario)
+
+
+def test_a_failed_upgrade_does_not_claim_that_nothing_changed(tmp_path, monkeypatch):
+    monkeypatch.setattr(transfer, "LARGE_BYTES", 1)
+
+    async def scenario():
+        async with Named(tmp_path, ("a",)) as cluster:
+            await cluster.start()
+            admin = SimpleNamespace(server=cluster["a"])
+            await Admin.snapshot(admin, SimpleNamespace(query={}))
+            await put(cluster, "x", 1)
+            monkeypatch.setattr(snapshots, "snapshot_pieces", no_space)
+            assert (await Admin.snapshot(admin, SimpleNamespace(query={}))).status == 503
+            with pytest.raises(IndefiniteError, match="downgrades have ended"):
+                await Admin.snapshot(admin, SimpleNamespace(query={"upgrade": "1"}))
 
     play(scenario)

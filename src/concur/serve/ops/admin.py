@@ -256,7 +256,10 @@ class Admin:
                 confirmed = {"upgraded": True} if upgrade == "1" else {}
                 return Response.json(200, {"outcome": "ok", "snapshot": saved} | confirmed)
             if store.saver.failures > failures:
-                return Response.error(503, f"the snapshot was not saved: {store.saver.error}")
+                why = f"the snapshot was not saved: {store.saver.error}"
+                if upgrade == "1":  # 503 would promise that nothing has changed
+                    raise IndefiniteError(f"downgrades have ended, but {why}")
+                return Response.error(503, why)
             if host.failed.done():
                 break
             await asyncio.sleep(POLL_S)
