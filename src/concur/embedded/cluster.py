@@ -346,7 +346,7 @@ class AsyncEmbeddedNode(AsyncClusterNode):
         config = self._launch.config
         if config.join and not (config.path(config.directory) / layout.NODES).exists():
             await self._check_classes(await self._discover(config.join, config.tls_files()))
-        self._waiting_for = "it is connecting to its peers"
+        self._waiting_for = "its replica is starting"
         self._process = process = ReplicaProcess(self._launch, self._on_replica_lost)
         description = await process.started
         if self.name not in description.founders:

@@ -166,7 +166,7 @@ def restore(
             then = _after_restore(node, config, name)
         elif directory is not None:
             restore_directory(found, expand(directory))
-            then = f"start it with this or another protocol: {up_command(found, directory)}"
+            then = f"start it with: {up_command(found, directory)}"
             if found.header.machine == "coordination":
                 then = f"restore every node's directory and start your programs; or {then}"
     if json:
