@@ -233,7 +233,10 @@ def test_a_trace_replays_with_its_transport(tmp_path):
     assert plain.read_bytes().splitlines()[-1] != homa.read_bytes().splitlines()[-1]
 
 
-@pytest.mark.parametrize("command", ["compare raft", "search abd --replicas 3 --store none"])
+@pytest.mark.parametrize(
+    "command",
+    ["compare raft", pytest.param("search abd --replicas 3 --store none", marks=pytest.mark.long)],
+)
 def test_a_report_names_the_transport(command):
     words = f"{command} --network wan-3 --seconds 2 --clients 1 --jobs 1 --transport fair --json"
     assert "wan-3:transport=fair" in json.dumps(json.loads(concur(*words.split()).stdout))
