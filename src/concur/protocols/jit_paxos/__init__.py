@@ -39,7 +39,7 @@ If the backup had already accepted a command stamped :21.000043, which reaches t
 internet, and at a moderate command rate. What matters is how many commands are sent within the
 clock skew and the network jitter. In simulation, latency is less than half that of Multi-Paxos with
 0.2 commands within the skew, and higher with three. Jitter hurts sooner
-(docs/explanation/jit-paxos.md). Nezha delays commands briefly and tolerates more of both. Across
+(docs/explanation/jit-paxos.md). Nezha delays commands briefly and tolerates more jitter. Across
 regions, network delays differ by more than the interval between commands, so use Multi-Paxos.
 
 **Cost.** A command takes one round trip to the farthest of f + 1 replicas, with two messages and
