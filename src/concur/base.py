@@ -431,6 +431,7 @@ class Protocol(_Described):
 
         In a run with faults, the simulator calls this with the running nodes by id. It must not
         change them, and may keep notes in `memory`. `concur.audits` has helpers.
+        A subclass inherits the audit, so override it if the subclass is safe for another reason.
         """
         return ()
 

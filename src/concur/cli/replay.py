@@ -344,6 +344,10 @@ def _compare(trace: Path, against: Path, *, json: bool) -> int:
 def _as_json(
     done: "Replay", states: States, last: list[bytes], from_file: FromFile | None
 ) -> dict[str, Any]:
+    """Return the report of `--json`.
+
+    If `same` is false, `steps` counts those that match, and `from_file` says what was read instead.
+    """
     from concur._internal.inputs import parse_json
 
     return {

@@ -6,6 +6,7 @@
 * Near saturation, queues settle slowly, so the runs are longer.
 
 What would exceed the budget becomes a doubt, and the requirement is then not confirmed.
+Every history is checked, but invariants only in a candidate's first run and its first loss.
 """
 
 import math

@@ -286,6 +286,11 @@ def _details(case: Case, verdict: Verdict, explanation: "Explanation | None") ->
 
 
 def _as_json(case: Case, verdict: Verdict, explanation: "Explanation | None") -> dict[str, Any]:
+    """Return the report of `--json`.
+
+    `explanation.places` has each operation's line or `index` in the file, and `explanation.events`
+    its position among the events that were kept. `file_order` says that times were not used.
+    """
     report: dict[str, object] = {
         "file": case.file.encode(errors="backslashreplace").decode(),
         "format": case.format,

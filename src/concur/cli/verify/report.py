@@ -142,6 +142,7 @@ def _as_json(report: Report) -> dict[str, Any]:
 
 
 def _exercises_json(done: "Exercised") -> dict[str, Any]:
+    """Return the keys for all scenarios. After a pass, the rest describe the largest exhausted."""
     searches = [_search(one) | {"scenario": one.exercise.name} for one in done.attempts]
     found, names = done.result.found, _by_status(done)
     unproved = [f"{how}: {', '.join(names[how])}" for how in UNPROVED if names[how]]

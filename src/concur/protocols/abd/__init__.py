@@ -52,6 +52,7 @@ session. Membership is fixed.
 Commands are not batched, because each has its own quorum; a replica's writes in one turn share a
 sync. A replica that was down does not catch up, because reads repair the keys that they touch. Its
 local reads can therefore stay stale. A deleted key keeps its tag forever.
+A client or gateway runs the commands of a batch one after another.
 
 **Limits.**
 
