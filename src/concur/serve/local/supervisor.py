@@ -77,7 +77,7 @@ class Cluster:
         with (folder / "log").open("ab") as output:
             self.processes[config.node] = await asyncio.create_subprocess_exec(
                 sys.executable, "-m", self.module, "serve", "--while-stdin",
-                "--config", str(folder / "node.toml"), *behind,
+                "--config", str(folder.absolute() / "node.toml"), *behind,
                 # closes when the supervisor exits, which stops the node
                 stdin=asyncio.subprocess.PIPE,
                 stdout=output, stderr=output,
