@@ -15,6 +15,8 @@ validation:
   anchors: warn
 markdown_extensions:
   - sane_lists  # so that the contract's rules keep their numbers across headings
+  - pymdownx.superfences  # for code with a title, or inside a list
+  - pymdownx.highlight
 plugins:
   - search
   - mkdocstrings:

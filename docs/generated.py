@@ -203,3 +203,9 @@ def on_page_markdown(markdown: str, **_: Any) -> str:
     markdown = re.sub(r"<!-- player:([\w-]+) -->", PLAYER, markdown)
     makers = {"protocols": protocols, "cli": commands, "gallery": gallery}
     return re.sub(r"<!-- generated:(\w+) -->", lambda name: "\n".join(makers[name[1]]()), markdown)
+
+
+def on_page_content(html: str, page: Any, **_: Any) -> None:
+    """Stop the build if a code block was rendered as prose. MkDocs calls this."""
+    if "```" in html:
+        raise PluginError(f"{page.file.src_uri} has a code fence that Markdown does not recognize")
