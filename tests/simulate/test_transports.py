@@ -258,3 +258,9 @@ def test_a_real_cluster_refuses_a_transport_before_it_writes_anything(tmp_path):
     result = concur("up", "raft", "--network", "lan:transport=homa", "--dir", str(tmp_path / "c"))
     assert "only simulations have a transport" in result.output
     assert not (tmp_path / "c").exists()
+
+
+def test_a_rehearsal_refuses_a_transport_before_the_search(monkeypatch):
+    monkeypatch.delattr("concur.search.ProtocolSearch.fit")
+    result = concur("search", "--transport", "fair", "--rehearse", "--store", "none")
+    assert "only simulations have a transport" in result.output

@@ -175,7 +175,7 @@ def search(
     searcher.set_params(n_jobs=pool.jobs, backend=pool.backend, address=pool.address)
     calm = {name: value for name, value in given.items() if name not in ("faults", "spares")}
     if outputs.rehearse or (conditions.costs is not None and outputs.emit_config is not None):
-        _check_client_path(calm, protocols if outputs.rehearse else None)
+        _check_client_path(calm, (protocols or []) if outputs.rehearse else None)
     try:
         with ticking("searching") as tell:
             searcher.fit(progress=lambda *now: tell(_progress(searcher, *now)), **given)
@@ -341,7 +341,10 @@ def _check_outputs(protocols: list[str] | None, outputs: Outputs) -> None:
 
 
 def _check_client_path(conditions: dict[str, Any], rehearsed: list[str] | None) -> None:
-    """Raise BadInput now if a gateway, or a `rehearsed` product, cannot serve the workload."""
+    """Raise BadInput now if the conditions do not suit a gateway, or the rehearsal.
+
+    `rehearsed` has the named protocols, and is None without a rehearsal.
+    """
     from concur.comparison.candidates import candidate
     from concur.comparison.setting import setting
     from concur.parts.profile import Profile
@@ -350,6 +353,10 @@ def _check_client_path(conditions: dict[str, Any], rehearsed: list[str] | None) 
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", InputWarning)  # the search reports them
         check_gateway(given := setting(**conditions))
+    if rehearsed is not None:
+        from concur.serve.local.delays import check_network
+
+        check_network(given.network)
     for name in rehearsed or ():
         if isinstance(profile := candidate(name).protocol, Profile):
             from concur.rehearsal.products import product_of
