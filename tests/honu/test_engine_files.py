@@ -95,7 +95,7 @@ def test_lmdb_grows_its_map_within_a_transaction(tmp_path, monkeypatch):
 def test_lmdb_fills_a_limited_address_space_and_says_so(tmp_path):
     script = """
         import itertools, resource
-        resource.setrlimit(resource.RLIMIT_AS, (256 << 20, 256 << 20))
+        resource.setrlimit(resource.RLIMIT_AS, (384 << 20, 384 << 20))
         db = honu.open(sys.argv[1], engine="lmdb", durable=False, maintenance_interval_s=None)
         try:
             for count in itertools.count():

@@ -26,6 +26,8 @@ from concur.parts.engine import Row
 MAP_BYTES = 1 << 36 if sys.maxsize > 2**32 else 1 << 28
 """The size of the first map, unless the address space is limited or the database is larger."""
 MIB = 1 << 20
+HEAP_BYTES = 64 * MIB
+"""The address space that a growing map leaves for the next fold, which could otherwise crash."""
 LOCK_FILE_BYTES = 16 << 10
 _PAGE_HEADER = struct.Struct("NxxHI")
 """A page's number, its flags, and the pages that a large value takes from there on."""
@@ -137,7 +139,7 @@ class LMDB(BuiltIn):
     def _grow(self) -> None:
         """Double the map, or add what the address space allows."""
         size = step = self._environment.info()["map_size"]
-        while not _can_map(2 * step):  # a failed `set_mapsize` would leave no map at all
+        while not _can_map(2 * step + HEAP_BYTES):  # a failed `set_mapsize` would leave no map
             step = step // 2 & -MIB
             if not step:
                 raise _no_address_space(self.directory)
