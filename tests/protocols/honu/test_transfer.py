@@ -91,6 +91,13 @@ def test_a_value_that_several_peers_hold_crosses_the_link_once():
     assert not line.saw("declared_dead")
 
 
+def test_siblings_cross_the_link_once_though_the_feed_names_their_key_often():
+    line = Line(32e3, 0.05)
+    siblings(line, 600_000)
+    line.wait(line.agree)
+    assert line.carried[Piece] < 660_000
+
+
 def test_a_small_write_overtakes_a_large_transfer_in_the_other_direction():
     line = Line(8e3, 0.05)
     line.write("r2", ["photo"], 400_000)

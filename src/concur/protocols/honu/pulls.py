@@ -40,6 +40,8 @@ ATTEMPTS_MAX = 4
 """A pull is abandoned after this many timeouts without progress. What has arrived stays."""
 REQUESTS_MAX = 64
 """A pull sends no further `Pull` while it has this many in flight."""
+OPENED_MAX = 1024
+"""The applied parcels that a pull remembers, so as not to fetch them again."""
 LOOKAHEAD = 3
 """A pull asks about more spans while it expects less than this many windows of data."""
 DEFERRED_S = 30.0
@@ -302,6 +304,8 @@ class Pulling(Transferring):
             self.restart_pull(source, transfer, Cursor(m.marks[-1], None, None))
             return
         records.save_cursor(name, replace(cursor, mark=m.marks[-1]))
+        if m.parcel and span.kind == "feed" and m.parcel.checksum in transfer.opened:
+            m = replace(m, parcel=None)  # which leaves it without offers
         size_bytes += m.parcel.size_bytes if m.parcel else 0
         transfer = replace(
             transfer,
@@ -333,7 +337,8 @@ class Pulling(Transferring):
         if self.defers(address, transfer.peer):
             mode, spans, audits = "check", [], ()
         fresh = replace(transfer, flights=(), awaited=(), batches=(), missed=None, scrub=None)
-        self.advance(address, replace(fresh, mode=mode, pending=tuple(spans), audits=audits))
+        fresh = replace(fresh, opened=(), mode=mode, pending=tuple(spans), audits=audits)
+        self.advance(address, fresh)
 
     @on(Piece)
     @transaction
@@ -369,7 +374,9 @@ class Pulling(Transferring):
             else:
                 others = tuple([each for each in transfer.awaited if each[0].checksum != checksum])
                 span = next(span for each, span in transfer.awaited if each.checksum == checksum)
-                self.apply_reply(address, replace(transfer, awaited=others), span, *contents)
+                opened = (*transfer.opened, checksum)[-OPENED_MAX:]
+                transfer = replace(transfer, awaited=others, opened=opened)
+                self.apply_reply(address, transfer, span, *contents)
 
     def apply_reply(
         self,

@@ -44,7 +44,8 @@ class Transfer(msgspec.Struct, frozen=True, array_like=True, gc=False):
     reply is expected to cost `reply_bytes`. A pull that is not `complete` has failed to get a
     parcel, and ends without vouching for the peer's writes. So does one that has `missed` a key.
     The pull satisfies `audits`, and has added `changes` to the feed. It `is_late` if this replica
-    lacked stable writes, as a new or restored one does.
+    lacked stable writes, as a new or restored one does. It has `opened` the parcels with these
+    checksums, which several spans of the feed may name if a key has changed several times.
     """
 
     peer: Summary
@@ -68,6 +69,7 @@ class Transfer(msgspec.Struct, frozen=True, array_like=True, gc=False):
     audits: Audits = ()
     is_late: bool = False
     changes: int = 0
+    opened: tuple[str, ...] = ()
 
     def open_spans(self) -> list[Span]:
         """Return the spans that have not been applied yet."""
