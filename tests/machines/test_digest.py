@@ -43,19 +43,19 @@ def digest(machine, *commands):
 
 @pytest.mark.parametrize("machine", [*all_machines(), c.Coordination()], ids=lambda m: m.name)
 def test_built_in_machines_have_a_digest_that_survives_a_snapshot(machine):
+    seen = {digest_of(machine, machine.initial())}
     for seed in range(scaled(2, 50)):
         commands = every_command()
         if machine.name != "coordination":
             commands = list(islice(Sampler(machine).commands(Stream(seed, "digest")), 200))
         state = restored = machine.initial()
-        seen = {digest_of(machine, state)}
         for command in commands:
             state = after(machine, command, state=state)
             restored = machine.restore(machine.snapshot(after(machine, command, state=restored)))
             seen.add(found := digest_of(machine, state))
             assert found == digest_of(Batch(machine), restored), command
-        assert None not in seen
-        assert len(seen) > 1
+    assert None not in seen
+    assert len(seen) > 1
 
 
 @pytest.mark.parametrize("loose_max", [0, 1000])

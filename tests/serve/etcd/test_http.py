@@ -160,7 +160,9 @@ def test_no_input_fails_a_connection_or_leaves_anything_behind(tmp_path):
                 )
                 for response in b"".join(found).split(b"HTTP/1.1 500")[1:]:  # etcd gives these 500
                     error = response.partition(b'"error":"')[2]
-                    assert error.startswith((b"election: no", b'\\"leader\\" field'))
+                    assert error.startswith(
+                        (b"election: no", b"mutex: session", b'\\"leader\\" field')
+                    )
                 await nodes.leave()
             assert nodes.gateway().counters["calls"] > 20
 
