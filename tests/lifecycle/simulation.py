@@ -19,7 +19,6 @@ from unittest.mock import patch
 
 import typer
 
-from concur import protocols
 from concur.cli import app
 from concur.errors import BadInput
 from concur.node import SECOND
@@ -39,8 +38,6 @@ EPOCH_NS = 1_800_000_000 * SECOND
 INTERNAL_ERROR = 70
 KILLED = -9
 VOLUME_BYTES = 1 << 40
-
-_installed = cache(protocols._installed)  # scanning for plug-ins would take half of the CPU time
 
 
 @cache
@@ -290,7 +287,6 @@ class Simulation(ExitStack):
                     "collect_periodically": lambda: asyncio.sleep(0),
                 },
             ),
-            (protocols, {"_installed": _installed}),
             (profiler, {"sampling": nullcontext}),
             (logging, {"basicConfig": lambda **options: None}),
         ):

@@ -11,6 +11,7 @@ import importlib
 import pkgutil
 import re
 from difflib import get_close_matches
+from functools import cache
 from importlib.metadata import entry_points
 from typing import Any, TypeGuard
 
@@ -104,6 +105,11 @@ def protocol(name: str) -> type[Protocol]:
         raise BadInput(f"protocol {name!r}: class name missing, expected {name}:ClassName")
     if ":" in name:
         return _load(name, f"protocol {name!r}")
+    return _named(name)
+
+
+@cache  # a search reads the metadata of every installed package, and servers ask repeatedly
+def _named(name: str) -> type[Protocol]:
     known = {each.name: each for each in _installed()}
     if name not in known:
         names = ", ".join(known)
