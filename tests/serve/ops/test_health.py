@@ -21,6 +21,7 @@ from concur.serve.ops import health
 from concur.serve.ops.findings import Finding
 from concur.serve.replica import divergence
 from concur.serve.shards import service as shards
+from concur.serve.system.environment import env
 from tests.cli.helpers import concur, concur_json, refused
 from tests.polling import async_until
 from tests.serve.named import Named
@@ -127,14 +128,17 @@ def test_the_report_of_a_shard_keeps_its_encoding():
 
 def test_a_disputed_replica_serves_no_snapshot_and_no_backup(tmp_path, monkeypatch):
     monkeypatch.setattr(divergence, "INTERVAL_S", 0.1)
+    monkeypatch.setattr(env, "thread_time", lambda: 0.0)  # a pause for GC would delay barriers
 
     async def main():
         cluster = Named(tmp_path, "abc")
         cluster.settings["parameters"] |= {"snapshot_every": 4, "lag_max": 1}
         async with cluster:
             await cluster.start()
-            await cluster.wipe("c")
             a, b = cluster["a"], cluster["b"]
+            await agreement(a, b)
+            await cluster.wipe("c")
+            await barriers(b)  # if either still lagged, the other's snapshot would make them equal
             corrupt(b)
             await async_until(lambda: all(s.divergence.why_disputed() for s in (a, b)))
             await async_until(lambda: all(s.host.counters["snapshots saved"] > 1 for s in (a, b)))

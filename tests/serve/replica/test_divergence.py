@@ -56,6 +56,7 @@ SHORT = ("raft", "epaxos")
 def _frequent_barriers(monkeypatch):
     monkeypatch.setattr(divergence, "INTERVAL_S", 0.1)
     monkeypatch.setattr(divergence, "POLLS", 5)
+    monkeypatch.setattr(env, "thread_time", lambda: 0.0)  # a pause for GC would delay barriers
 
 
 def never_alarmed(*servers):
@@ -309,9 +310,7 @@ class Replica:
 FIRST, SECOND = (Command("c.1", seq, BARRIER + b"%d" % seq) for seq in (5, 6))
 
 
-def test_only_the_first_decided_execution_of_a_barrier_is_digested(monkeypatch):
-    monkeypatch.setattr(env, "thread_time", lambda: 0.0)
-
+def test_only_the_first_decided_execution_of_a_barrier_is_digested():
     async def main():
         replica = Replica(KeyValue())
         start = replica.state, replica.sessions
