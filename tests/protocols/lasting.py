@@ -46,7 +46,7 @@ def matrix(protocol: Protocol, replicas: int, kind: str) -> Iterator[Lasting]:
         yield from faults_on(host, (*config.members, *further), kind)
 
 
-def pause_s(protocol: Protocol, replicas: int, fault: Lasting, seed: int = 0) -> float:
+def pause_s(protocol: Protocol, replicas: int, *faults: Lasting, seed: int = 0) -> float:
     """Return the longest time without a read, or without a write.
 
     It is infinite if a request failed, or if eventually consistent replicas did not converge.
@@ -59,7 +59,7 @@ def pause_s(protocol: Protocol, replicas: int, fault: Lasting, seed: int = 0) ->
     )
     eventual = protocol.tags.consistency == "eventual"
     run = simulation.run(
-        workload, faults=Schedule((fault,), SICK_FROM_S), seconds=SECONDS, check=eventual
+        workload, faults=Schedule(faults, SICK_FROM_S), seconds=SECONDS, check=eventual
     )
     if run.verdict_.valid is False:
         assert "do not converge" in run.verdict_.reason

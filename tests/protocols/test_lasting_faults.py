@@ -49,6 +49,13 @@ def test_one_sick_server_does_not_stop_the_others(name: str, fault: Lasting) -> 
     assert pause_s(as_protocol(name), 3, fault) < PAUSE_MAX_S
 
 
+@pytest.mark.parametrize("gap_s", [0.3, 1.3])
+@pytest.mark.parametrize("name", ["chain-replication", "craq"])
+def test_a_crash_loop_does_not_put_off_the_repair_of_a_chain(name: str, gap_s: float) -> None:
+    faults = sick("r3", "cut-link", peer="r4"), sick("r5", "crash-looping", for_s=0.3, gap_s=gap_s)
+    assert pause_s(as_protocol(name), 5, *faults) < PAUSE_MAX_S
+
+
 def test_every_protocol_that_tolerates_a_failure_declares_what_stalls_it() -> None:
     for name in TOLERANT:
         declared = as_protocol(name).stalled_by(3)

@@ -20,6 +20,14 @@ def test_a_member_that_returns_gets_its_place_back(number: str) -> None:
     assert len(table.saw("sealing")) == changes
 
 
+def test_a_master_is_on_probation_after_a_restart_although_it_stores_nothing() -> None:
+    table = started()
+    assert table.nodes["m3"].may_join
+    table.crash("m3")
+    table.start("m3", "new")
+    assert not table.nodes["m3"].may_join
+
+
 def test_the_preferred_head_takes_over_although_writes_are_under_way() -> None:
     table = started()
     table.run(1.5, cut=apart("r1", "m1"))

@@ -66,7 +66,8 @@ class Master(Incarnations["ChainReplication"]):
     @on(Start)
     def start(self, event: Start) -> None:
         self.set_timer("election", self.jitter(*self.params.election_timeout_s))
-        if event.kind != "new":  # it may be about to crash again
+        # It may be about to crash again. A node that stores nothing also restarts as "new".
+        if event.kind != "new" or event.incarnation > 1:
             self.begin_probation()
 
     @property
