@@ -108,7 +108,7 @@ def protocol(name: str) -> type[Protocol]:
     return _named(name)
 
 
-@cache  # a search reads the metadata of every installed package, and servers ask repeatedly
+@cache  # a lookup reads the metadata of every installed package, and servers ask repeatedly
 def _named(name: str) -> type[Protocol]:
     known = {each.name: each for each in _installed()}
     if name not in known:

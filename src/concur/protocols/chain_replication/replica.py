@@ -461,7 +461,7 @@ class Replica(
         if current and source == self.upstream:
             if not self.holds(m.last):
                 self.fetch()
-            elif m.last[0] == self.promised:  # to join a stalled chain would put off its repair
+            elif m.last[0] == self.promised:  # the tail is active; joining earlier delays a repair
                 self.caught_up = True
 
     @on(HeartbeatAck)

@@ -305,7 +305,7 @@ class Pulling(Transferring):
             return
         records.save_cursor(name, replace(cursor, mark=m.marks[-1]))
         if m.parcel and span.kind == "feed" and m.parcel.checksum in transfer.opened:
-            m = replace(m, parcel=None)  # which leaves it without offers
+            m = replace(m, parcel=None)  # this pull has already applied the same offers
         size_bytes += m.parcel.size_bytes if m.parcel else 0
         transfer = replace(
             transfer,
