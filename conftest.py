@@ -50,6 +50,15 @@ def pytest_runtest_setup() -> None:
     gc.freeze()
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
+    """Keep the name of a deleted `tmp_path` taken, since imports and nodes remember paths."""
+    path = (getattr(item, "funcargs", None) or {}).get("tmp_path")
+    yield
+    if path:
+        path.mkdir(exist_ok=True)
+
+
 @pytest.fixture(autouse=True, scope="session")
 def private_cache(tmp_path_factory: pytest.TempPathFactory) -> None:
     """Keep `concur search` and the nodes away from the user's own records of runs."""
@@ -72,7 +81,7 @@ def private_ports() -> None:
 def cached_entry_points() -> None:
     """Scan the installed packages for protocols only after the module path or its folders change.
 
-    Each look-up of a protocol by name would otherwise read a file of every package.
+    Each listing of the protocols would otherwise read a file of every package.
     """
     from concur import protocols
 
