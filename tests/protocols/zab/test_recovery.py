@@ -29,6 +29,17 @@ def test_a_wiped_replica_rejoins_in_a_new_epoch():
     assert table.read() == 8
 
 
+def test_a_replica_that_is_wiped_again_waits_for_its_next_epoch_and_others_do_not():
+    table = cluster(5)
+    for node in ("r2", "r2", "r3"):
+        table.wipe(node)
+        table.run(0.5)
+    assert table.saw("epoch_for_rejoin") == [("r2",), ("r3",)]
+    table.wipe("r2")
+    table.run(6)
+    assert not state(table, "r2").recovering
+
+
 def test_a_wiped_replica_acknowledges_nothing_until_a_majority_without_it_has_a_new_epoch():
     table = cluster()
     table.crash("r3")

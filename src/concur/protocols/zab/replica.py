@@ -50,6 +50,9 @@ DISCOVERY, SYNCHRONIZATION, BROADCAST = "discovery", "synchronization", "broadca
 
 PART_BYTES_MAX = 256 << 10
 """Bytes of commands after which a NewLeader ends; the follower requests the rest."""
+REJOIN_PAUSE_TIMEOUTS = 4
+"""Election timeouts after an epoch for a wiped replica, in which that replica gets no other. Each
+epoch interrupts the clients, so a replica that keeps losing its disk could starve them."""
 
 
 def snapshot_zxid(mark: Mark) -> Zxid | None:
@@ -90,6 +93,7 @@ class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"], Rec
     initial_index: int = 0  # where this epoch's initial history ends
     logged: Map[str, int] = Map()  # the last index that each synchronized follower acknowledged
     clients: Map[int, tuple[str, ...]] = Map()  # of each transaction in flight
+    rejoined: tuple[str, ...] = ()  # replicas that get no epoch until the "rejoin-pause" timer
 
     # --- start ------------------------------------------------------------------------------------
 
@@ -278,6 +282,11 @@ class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"], Rec
         if m.recovering and m.born != self.epoch_reborn.get(source, 0):
             if self.phase == DISCOVERY:
                 return  # it asks again; a new epoch would renew the deadline of a stale candidate
+            if source in self.rejoined:
+                return
+            self.rejoined = (*self.rejoined, source)
+            pause_s = REJOIN_PAUSE_TIMEOUTS * self.params.election_timeout_s[1]
+            self.set_timer("rejoin-pause", seconds(pause_s))
             self.observe("epoch_for_rejoin", source)
             self.start_discovery(self.accepted_epoch)  # see `counts_for_discovery`
         elif self.phase == DISCOVERY:
@@ -285,6 +294,10 @@ class Replica(SlicedExecution["Zab"], OrderedAdmission, Incarnations["Zab"], Rec
             self.finish_discovery()
         elif not self.is_congested(source, CATCH_UP):
             self.send_history(source, m)
+
+    @on(Timer("rejoin-pause"))
+    def end_rejoin_pause(self) -> None:
+        self.rejoined = ()
 
     def counts_for_discovery(self, m: AckEpoch) -> bool:
         """Return whether `m` counts toward the majority that makes this log the initial history.
