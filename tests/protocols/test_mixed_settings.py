@@ -193,6 +193,23 @@ def test_replicas_restart_over_logs_that_exceed_a_lowered_limit(name, entries):
     table.write("new")
 
 
+@pytest.mark.parametrize("name", ["jit-paxos", "nezha"])
+def test_a_backup_restarts_with_more_guesses_than_a_lowered_limit(name):
+    table = Hosts(as_protocol(name), 3, 3)
+    for client in ("c1", "c2", "c3"):
+        table.write("old", client=client)
+    table.run(0.3)
+    for client in ("c1", "c2", "c3"):
+        table.ask(Put("x", client), client)
+        table.run(0.01, cut=apart("r1"))
+    restart_with(table, as_protocol(f"{name}:guesses_max=1"), {"r2"})
+    assert len(table.nodes["r2"].guesses) > 1
+    assert table.nodes["r2"].broken_invariants() == []
+    table.run(3)
+    table.write("new")
+    assert table.read() == "new"
+
+
 def test_a_forced_seal_keeps_the_room_of_a_log_that_exceeds_a_lowered_limit():
     table = Hosts(VirtualLog(snapshot_every=5000, pipeline_max=4))
     table.run(0.3)

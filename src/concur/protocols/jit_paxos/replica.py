@@ -20,6 +20,7 @@ from concur.logs import Base, Log
 from concur.messages import Command, digest, encode
 from concur.node import durable, invariant, on, seconds
 from concur.parts.client import Overloaded, Request
+from concur.parts.parameters import with_room
 from concur.parts.rejoin import UNBORN
 from concur.protocols.jit_paxos.messages import (
     ClientReply,
@@ -113,6 +114,7 @@ class Replica(BaseReplica):
         return checksum
 
     def handle_start(self, event: Start) -> None:
+        self.params = with_room(self.params, "guesses_max", len(self.guesses))
         if len(self.guesses):
             self.stamp = self.guesses[self.guesses.last_index].stamp
         super().handle_start(event)
