@@ -5,6 +5,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from concur.machines.kv import Get, KeyValue, Put
 from concur.protocols import protocol
@@ -12,7 +13,7 @@ from concur.serve.client import AsyncClient
 from concur.serve.lifecycle import cluster_id
 from concur.serve.lifecycle.cluster_id import Announcement, Record, committed_id, conflict
 from concur.serve.lifecycle.peers import Peers
-from concur.serve.lifecycle.remedies import Remedy, WrongCluster
+from concur.serve.lifecycle.remedies import IF_NEW, Remedy, WrongCluster
 from concur.serve.local import make
 from concur.serve.ops.readiness import Readiness
 from concur.serve.server import Server
@@ -144,6 +145,23 @@ def test_a_wiped_node_adopts_the_id_after_its_session_has_expired(tmp_path, name
             assert await agreed_id(cluster) == id
             while await get(cluster, "x", consistency="local", node="r3") != 3:
                 await asyncio.sleep(0.01)
+
+    play(main)
+
+
+@pytest.mark.parametrize("bootstrap", [False, True])
+def test_nodes_that_all_began_as_wiped_say_how_to_found_a_cluster(tmp_path, bootstrap):
+    async def main():
+        async with nodes(tmp_path) as cluster:
+            await stop_all(cluster)
+            for name in ALL:
+                shutil.rmtree(storage(cluster, name))
+            for name in ALL:
+                await cluster.start(name)
+            await cluster.crash("r1")
+            cluster.configs = [replace(each, bootstrap=bootstrap) for each in cluster.configs]
+            server = await cluster.start("r1")
+            await async_until(lambda: IF_NEW in str(Readiness(server).obstacle()))
 
     play(main)
 

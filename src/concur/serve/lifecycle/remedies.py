@@ -7,6 +7,9 @@ from enum import StrEnum
 
 from concur.serve.storage.disk import Mismatch
 
+IF_NEW = "if the cluster has never served, move each node's storage away and start with --bootstrap"
+"""For a cluster whose nodes all began as wiped, because nothing told them to found it."""
+
 
 class Remedy(StrEnum):
     """What an operator should do. A message contains the text unchanged."""

@@ -14,7 +14,7 @@ from concur.messages import decode, encode
 from concur.serve.backup import seed
 from concur.serve.lifecycle import agreement, cluster_id, lineage, releases
 from concur.serve.lifecycle.newcomer import Newcomer
-from concur.serve.lifecycle.remedies import Outdated
+from concur.serve.lifecycle.remedies import IF_NEW, Outdated
 from concur.serve.lifecycle.table import (
     Action,
     Situation,
@@ -250,8 +250,7 @@ def open_store(server: "Server", arrival: Arrival | None = None) -> Store:
             situation.storage, situation.problem = Storage.DAMAGED, error
         decide(situation)
         if isinstance(situation.problem, Missing):
-            log.warning("if the whole cluster is new: stop, move %s away, and start with --init",
-                        storage[0])  # fmt: skip
+            log.warning("%s: %s", storage[0], IF_NEW)
     log.error("%s", str(situation.problem).removesuffix(f"; {identity.ADVICE}"))  # it does that
     log.error("%s begins as wiped, and recovers from the others", config.node)
     return Store.open(*storage, wiped=True)

@@ -25,7 +25,7 @@ from functools import partial
 from concur._internal.event_loop import poll_until
 from concur.effects import Ok, Outcome
 from concur.serve.interfaces import Monitored
-from concur.serve.lifecycle.remedies import Remedy
+from concur.serve.lifecycle.remedies import IF_NEW, Remedy
 from concur.serve.members.book import State
 from concur.serve.ops.findings import Finding, why_unready
 from concur.serve.pipeline.batch_pacer import Done
@@ -102,17 +102,22 @@ class Readiness:
         if found := unrepaired(server):
             return found
         node, book = server.replica, server.directory.book
+        is_new = node.id in book.named(State.JOINING)
         # Check this first, since a recovering replica may not know the members yet.
         if server.replica_status().recovering:
             why = "it is recovering from its peers"
-            if node.began == "wiped" or server.peers.record.origin == "wiped":
+            if is_new:
+                why = "it is joining, and fetches the state from its peers"
+            elif node.began == "wiped" or server.peers.record.origin == "wiped":
                 why = f"it was wiped, and {why}"
-            if found := self._no_majority():
+            # A member has just admitted a new node, so its first links are likely to come up.
+            connecting = is_new and not any(server.health.diagnose(p).cause for p in server.nodes)
+            if not connecting and (found := self._no_majority()):
                 return found._replace(cause=f"{why}; {found.cause}")
             return _unready(why, self._why_unheard())
         if node.id in book.named(State.LEAVING):
             return _unready("it is being removed")
-        joining = node.id not in server.members and node.id in book.named(State.JOINING)
+        joining = is_new and node.id not in server.members
         return _unready("it is joining, and does not vote yet") if joining else None
 
     def _no_quorum(self) -> Finding | None:
@@ -147,8 +152,8 @@ class Readiness:
         causes = [f"the majority is lost: {', '.join(reasons)}"]
         causes += [f"{', '.join(names)}: {f.cause}" for f, names in unreachable.items() if f.cause]
         advice = [*dict.fromkeys(found.advice for found in unreachable)]
-        if lost.issuperset(members) and not server.config.bootstrap:
-            advice += ["if the cluster is new, move each node's storage away and start with --init"]
+        if lost.issuperset(members):
+            advice.append(IF_NEW)
         advice.append(self._last_resort(members, lost))
         return Finding("majority", "unready", "; ".join(causes), "; ".join(advice))
 
