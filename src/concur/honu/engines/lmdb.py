@@ -127,14 +127,18 @@ class LMDB(BuiltIn):
 
     def _commit(self, writes: Writes) -> None:
         while True:
-            with suppress(lmdb.MapFullError), self._environment.begin(write=True) as writer:
-                for key, value in writes.items():
-                    if value is None:
-                        writer.delete(key)
-                    else:
-                        writer.put(key, value)
+            try:
+                with self._environment.begin(write=True) as writer:
+                    for key, value in writes.items():
+                        if value is None:
+                            writer.delete(key)
+                        else:
+                            writer.put(key, value)
                 return
-            self._grow()
+            except lmdb.MapFullError:
+                self._grow()
+            except lmdb.MemoryError:
+                raise _no_address_space(self.directory) from None
 
     def _grow(self) -> None:
         """Double the map, or add what the address space allows."""
