@@ -13,7 +13,7 @@ from concur.serve.client import AsyncClient
 from concur.serve.lifecycle import cluster_id
 from concur.serve.lifecycle.cluster_id import Announcement, Record, committed_id, conflict
 from concur.serve.lifecycle.peers import Peers
-from concur.serve.lifecycle.remedies import IF_NEW, Remedy, WrongCluster
+from concur.serve.lifecycle.remedies import Remedy, WrongCluster, start_anew
 from concur.serve.local import make
 from concur.serve.ops.readiness import Readiness
 from concur.serve.server import Server
@@ -149,19 +149,22 @@ def test_a_wiped_node_adopts_the_id_after_its_session_has_expired(tmp_path, name
     play(main)
 
 
-@pytest.mark.parametrize("bootstrap", [False, True])
-def test_nodes_that_all_began_as_wiped_say_how_to_found_a_cluster(tmp_path, bootstrap):
+def test_nodes_that_all_began_as_wiped_say_how_to_found_a_cluster(tmp_path):
     async def main():
         async with nodes(tmp_path) as cluster:
             await stop_all(cluster)
             for name in ALL:
                 shutil.rmtree(storage(cluster, name))
-            for name in ALL:
-                await cluster.start(name)
+            await asyncio.gather(*map(cluster.start, ALL))
             await cluster.crash("r1")
-            cluster.configs = [replace(each, bootstrap=bootstrap) for each in cluster.configs]
+            cluster.configs = [replace(each, bootstrap=True) for each in cluster.configs]
             server = await cluster.start("r1")
-            await async_until(lambda: IF_NEW in str(Readiness(server).obstacle()))
+            await async_until(lambda: start_anew("") in str(Readiness(server).obstacle()))
+            await stop_all(cluster)
+            for name in ALL:
+                shutil.rmtree(storage(cluster, name))
+            await asyncio.gather(*map(cluster.start, ALL))
+            assert await agreed_id(cluster)
 
     play(main)
 

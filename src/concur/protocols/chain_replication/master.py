@@ -67,6 +67,7 @@ class Master(Incarnations["ChainReplication"]):
     def start(self, event: Start) -> None:
         self.set_timer("election", self.jitter(*self.params.election_timeout_s))
         # It may be about to crash again. A node that stores nothing also restarts as "new".
+        # A real server's incarnations begin above 1, so there the first start counts too.
         if event.kind != "new" or event.incarnation > 1:
             self.begin_probation()
 

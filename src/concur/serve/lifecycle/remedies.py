@@ -1,14 +1,11 @@
 """The errors that stop a node until an operator acts, and the advice that messages give.
 
-Every piece of advice is a `Remedy`, so that the lifecycle campaign can follow it.
+Every piece of advice that keeps data is a `Remedy`, so that the lifecycle campaign can follow it.
 """
 
 from enum import StrEnum
 
 from concur.serve.storage.disk import Mismatch
-
-IF_NEW = "if the cluster has never served, move each node's storage away and start with --bootstrap"
-"""For a cluster whose nodes all began as wiped, because nothing told them to found it."""
 
 
 class Remedy(StrEnum):
@@ -93,3 +90,13 @@ def removed(node: str, cluster: str) -> Removed:
     return Removed(
         f"{node} was removed from cluster {cluster}, and cannot return; {Remedy.NEW_NAME}"
     )
+
+
+def start_anew(group: str) -> str:
+    """Return how to found the cluster, or its further `group`, after all nodes began as wiped."""
+    if group:
+        return (
+            f"stop all nodes, move only the directories of group {group} away, and start each "
+            f"node with --init --group {group}"
+        )
+    return "stop all nodes, move their storage away, and start each with --init or --bootstrap"

@@ -14,7 +14,7 @@ from concur.messages import decode, encode
 from concur.serve.backup import seed
 from concur.serve.lifecycle import agreement, cluster_id, lineage, releases
 from concur.serve.lifecycle.newcomer import Newcomer
-from concur.serve.lifecycle.remedies import IF_NEW, Outdated
+from concur.serve.lifecycle.remedies import Outdated, start_anew
 from concur.serve.lifecycle.table import (
     Action,
     Situation,
@@ -249,8 +249,8 @@ def open_store(server: "Server", arrival: Arrival | None = None) -> Store:
         except Damaged as error:
             situation.storage, situation.problem = Storage.DAMAGED, error
         decide(situation)
-        if isinstance(situation.problem, Missing):
-            log.warning("%s: %s", storage[0], IF_NEW)
     log.error("%s", str(situation.problem).removesuffix(f"; {identity.ADVICE}"))  # it does that
     log.error("%s begins as wiped, and recovers from the others", config.node)
+    if isinstance(situation.problem, Missing):
+        log.warning("if the others are new too: %s", start_anew(config.group))
     return Store.open(*storage, wiped=True)

@@ -25,7 +25,7 @@ from functools import partial
 from concur._internal.event_loop import poll_until
 from concur.effects import Ok, Outcome
 from concur.serve.interfaces import Monitored
-from concur.serve.lifecycle.remedies import IF_NEW, Remedy
+from concur.serve.lifecycle.remedies import Remedy, start_anew
 from concur.serve.members.book import State
 from concur.serve.ops.findings import Finding, why_unready
 from concur.serve.pipeline.batch_pacer import Done
@@ -110,9 +110,7 @@ class Readiness:
                 why = "it is joining, and fetches the state from its peers"
             elif node.began == "wiped" or server.peers.record.origin == "wiped":
                 why = f"it was wiped, and {why}"
-            # A member has just admitted a new node, so its first links are likely to come up.
-            connecting = is_new and not any(server.health.diagnose(p).cause for p in server.nodes)
-            if not connecting and (found := self._no_majority()):
+            if found := self._no_majority(is_new):
                 return found._replace(cause=f"{why}; {found.cause}")
             return _unready(why, self._why_unheard())
         if node.id in book.named(State.LEAVING):
@@ -128,10 +126,12 @@ class Readiness:
             weak = not protocol.tags.leader
         return None if weak or protocol.get_params().get("phase2_quorum") else self._no_majority()
 
-    def _no_majority(self) -> Finding | None:
+    def _no_majority(self, is_new: bool = False) -> Finding | None:
         """Name the members that cannot vote with this node, if the rest are no majority."""
         server, peers = self.server, self.server.peers
         down = {link.id for link in server.transport.links if link.state == "dialling"}
+        if is_new:  # a member has just admitted it, so wait for an attempt to fail
+            down = {peer for peer in down if server.health.diagnose(peer).cause}
         down.update(server.directory.ignored)
         lost = {peer for peer, theirs in peers.announced.items() if theirs.recovering}
         if server.replica_status().recovering:
@@ -152,9 +152,15 @@ class Readiness:
         causes = [f"the majority is lost: {', '.join(reasons)}"]
         causes += [f"{', '.join(names)}: {f.cause}" for f, names in unreachable.items() if f.cause]
         advice = [*dict.fromkeys(found.advice for found in unreachable)]
+        last = self._last_resort(members, lost)
         if lost.issuperset(members):
-            advice.append(IF_NEW)
-        advice.append(self._last_resort(members, lost))
+            config, anew = server.config, start_anew(server.config.group)
+            if not server.protocol.tags.durable:
+                causes.append(f"{config.protocol} keeps data in memory only")
+                last = f"to begin without data, {anew}; otherwise {last}"
+            elif config.group or not server.directory.book.id:
+                last = f"if no data was ever stored, {anew}; otherwise {last}"
+        advice.append(last)
         return Finding("majority", "unready", "; ".join(causes), "; ".join(advice))
 
     def _last_resort(self, members: tuple[str, ...], lost: set[str]) -> str:
