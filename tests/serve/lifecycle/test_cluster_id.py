@@ -159,7 +159,9 @@ def test_nodes_that_all_began_as_wiped_say_how_to_found_a_cluster(tmp_path):
             await cluster.crash("r1")
             cluster.configs = [replace(each, bootstrap=True) for each in cluster.configs]
             server = await cluster.start("r1")
-            await async_until(lambda: start_anew("") in str(Readiness(server).obstacle()))
+            await async_until(
+                lambda: start_anew(server.config) in str(Readiness(server).obstacle())
+            )
             await stop_all(cluster)
             for name in ALL:
                 shutil.rmtree(storage(cluster, name))

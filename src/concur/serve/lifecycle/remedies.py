@@ -5,6 +5,7 @@ Every piece of advice that keeps data is a `Remedy`, so that the lifecycle campa
 
 from enum import StrEnum
 
+from concur.serve.config import NodeConfig
 from concur.serve.storage.disk import Mismatch
 
 
@@ -92,11 +93,16 @@ def removed(node: str, cluster: str) -> Removed:
     )
 
 
-def start_anew(group: str) -> str:
-    """Return how to found the cluster, or its further `group`, after all nodes began as wiped."""
-    if group:
+def start_anew(config: NodeConfig) -> str:
+    """Return how to found the group of `config` after all nodes began without its state."""
+    if group := config.group:
         return (
             f"stop all nodes, move only the directories of group {group} away, and start each "
             f"node with --init --group {group}"
+        )
+    if config.groups:
+        return (
+            "stop all nodes, move only the directories of the first group away, and start each "
+            "node with --bootstrap"
         )
     return "stop all nodes, move their storage away, and start each with --init or --bootstrap"

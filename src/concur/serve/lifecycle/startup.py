@@ -252,5 +252,5 @@ def open_store(server: "Server", arrival: Arrival | None = None) -> Store:
     log.error("%s", str(situation.problem).removesuffix(f"; {identity.ADVICE}"))  # it does that
     log.error("%s begins as wiped, and recovers from the others", config.node)
     if isinstance(situation.problem, Missing):
-        log.warning("if the others are new too: %s", start_anew(config.group))
+        log.warning("if no node becomes ready, and no data was ever stored: %s", start_anew(config))
     return Store.open(*storage, wiped=True)

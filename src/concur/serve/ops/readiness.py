@@ -154,10 +154,10 @@ class Readiness:
         advice = [*dict.fromkeys(found.advice for found in unreachable)]
         last = self._last_resort(members, lost)
         if lost.issuperset(members):
-            config, anew = server.config, start_anew(server.config.group)
+            config, anew = server.config, start_anew(server.config)
             if not server.protocol.tags.durable:
                 causes.append(f"{config.protocol} keeps data in memory only")
-                last = f"to begin without data, {anew}; otherwise {last}"
+                last = f"restore a backup, or to begin without data, {anew}"
             elif config.group or not server.directory.book.id:
                 last = f"if no data was ever stored, {anew}; otherwise {last}"
         advice.append(last)
