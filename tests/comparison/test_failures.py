@@ -159,7 +159,7 @@ def test_compartmentalized_reads_return_to_their_row_and_replica():
 def test_clients_return_to_their_nearest_replica(name):
     faults = Schedule((RegionDown(at_s=1.5, for_s=2.0, region="tokyo"),), 3.5)
     load = {"workload": "uniform:rate_total=30"}
-    (row,) = compare(name, faults=faults, seconds=7, jobs=1, **SMALL | load).rows
+    (row,) = compare(name, faults=faults, seconds=10, jobs=1, **SMALL | load).rows
     in_tokyo = (phase.latency_ms_by_region["tokyo"] for phase in row.phases.values())
     before, during, after = (latency_ms["read_p50"] for latency_ms in in_tokyo)
     assert during > before + 50
