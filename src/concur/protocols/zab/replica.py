@@ -51,8 +51,8 @@ DISCOVERY, SYNCHRONIZATION, BROADCAST = "discovery", "synchronization", "broadca
 PART_BYTES_MAX = 256 << 10
 """Bytes of commands after which a NewLeader ends; the follower requests the rest."""
 REJOIN_PAUSE_TIMEOUTS = 4
-"""Election timeouts after an epoch for a wiped replica, in which that replica gets no other. Each
-epoch interrupts the clients, so a replica that keeps losing its disk could starve them."""
+"""Election timeouts that a leader waits before it lets the same wiped replica rejoin again. Each
+rejoin interrupts the clients, so a replica that keeps losing its disk could starve them."""
 
 
 def snapshot_zxid(mark: Mark) -> Zxid | None:

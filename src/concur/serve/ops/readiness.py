@@ -130,7 +130,7 @@ class Readiness:
         """Name the members that cannot vote with this node, if the rest are no majority."""
         server, peers = self.server, self.server.peers
         down = {link.id for link in server.transport.links if link.state == "dialling"}
-        if is_new:  # a member has just admitted it, so wait for an attempt to fail
+        if is_new:  # a joining node counts a peer as down only after a connection attempt fails
             down = {peer for peer in down if server.health.diagnose(peer).cause}
         down.update(server.directory.ignored)
         lost = {peer for peer, theirs in peers.announced.items() if theirs.recovering}
