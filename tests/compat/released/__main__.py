@@ -20,7 +20,7 @@ from tests.compat.released.selection import Tree, identity, write_tests
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]
-RELEASES = ("3c89c6f", "75eacb2", "b4abcd5")
+RELEASES = ("33d7cb8", "3c89c6f", "75eacb2", "b4abcd5")
 """Newest first. An example or a test that two of them share runs once."""
 ONLY_CLASSES = ("b4abcd5",)
 MEMBERS_RENAMED_SINCE = ("75eacb2", "b4abcd5")
