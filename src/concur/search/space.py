@@ -1,9 +1,8 @@
 """List the candidates of a search: protocols, parameters, replica counts and placements."""
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import lru_cache, partial
-from itertools import cycle, islice, product
+from functools import partial
+from itertools import product
 from typing import Any, NamedTuple
 
 import msgspec
@@ -24,6 +23,7 @@ from concur.protocols import all_protocols, profiles
 from concur.runtime.tolerance import Tier, tiers_of
 from concur.search.objective import Requirement
 from concur.search.placements import Arithmetic, Paths, Regions, ReplicaRead
+from concur.search.survival import all_tiers, excess, survived
 from concur.search_hints import SearchContext
 from concur.simulate.networks import Network
 
@@ -47,6 +47,8 @@ class Deployment(msgspec.Struct, frozen=True):
     tuned: tuple[str, ...] = ()
     rejected_timeout_s: float | None = None
     """A shorter election timeout that was tried first, and that mere noise triggered."""
+    estimated_miss: float = 0.0
+    """The largest share by which the estimate misses a bound, also after a loss; 0 if none."""
 
     @property
     def family(self) -> str:
@@ -106,33 +108,12 @@ def overloaded_servers(
 
     Without the `network`, each site counts as a region.
     """
-    return _excess(_tiers(protocol, len(regions)), survive, network, regions)
+    return excess(all_tiers(protocol, len(regions)), survive, network, regions)
 
 
-def _tiers(protocol: Protocol, replicas: int) -> tuple[Tier, ...]:
-    config = Config.of(protocol.roles(), replicas, 0)
-    members = Tier(config.members, protocol.crash_tolerance(len(config.members)))
-    return members, *tiers_of(protocol, config)
-
-
-def _excess(
-    tiers: tuple[Tier, ...], survive: int | str, network: Network | None, regions: Regions
-) -> int:
-    if survive == "region" and network and network.zones:
-        regions = tuple(map(network.region_of, regions))
-    return _excess_of_pattern(tiers, survive, tuple(map(regions.index, regions)))
-
-
-@lru_cache(maxsize=4096)
-def _excess_of_pattern(
-    tiers: tuple[Tier, ...], survive: int | str, regions: tuple[int, ...]
-) -> int:
-    excess = 0
-    for tier in tiers:
-        located = Counter(islice(cycle(regions), len(tier.hosts))).values()
-        losses = [min(survive, len(tier.hosts))] if isinstance(survive, int) else located
-        excess += sum(max(lost - tier.tolerance, 0) for lost in losses)
-    return excess
+def failures_survived(protocol: Protocol, regions: Regions, network: Network) -> tuple[int, ...]:
+    """Return how many regions, zones and machines may fail at once. Higher is better."""
+    return survived(all_tiers(protocol, len(regions)), network, regions)
 
 
 @gc_paused()
@@ -276,9 +257,9 @@ class _Space:
         for shape, example in shapes.items():
             count, paths = shape[:2]
             if (leader, shape) not in self._shortlists:
-                excess = partial(_excess, _tiers(example, count), survive, self.given.network)
+                over = partial(excess, all_tiers(example, count), survive, self.given.network)
                 self._shortlists[leader, shape] = arithmetic.shortlist(
-                    paths, count, self.limits.metrics, self.limits.placements, excess,
+                    paths, count, self.limits.metrics, self.limits.placements, over,
                     self.limits.bounds, survive,
                 )  # fmt: skip
             if not self._shortlists[leader, shape]:

@@ -1,0 +1,81 @@
+"""Count the failures that a placement survives, and list what is left after each of them."""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
+from itertools import accumulate, cycle, islice
+from typing import NamedTuple
+
+from concur.base import Protocol
+from concur.node import Config
+from concur.runtime.tolerance import Tier, tiers_of
+from concur.simulate.networks import Network
+
+Regions = tuple[str, ...]
+"""The site of each voter: the leader first, and witnesses last."""
+Tiers = tuple[Tier, ...]
+"""The voters, and the servers of each further role, which go round robin over the voters' sites."""
+
+
+class Survived(NamedTuple):
+    """How many `regions`, `zones` or `machines` may fail at once, whichever they are."""
+
+    regions: int
+    zones: int
+    machines: int
+
+
+def all_tiers(protocol: Protocol, replicas: int) -> Tiers:
+    """Return the tiers of a protocol. Some protocols have a fixed number of voters."""
+    config = Config.of(protocol.roles(), replicas, 0)
+    voters = Tier(config.members, protocol.crash_tolerance(len(config.members)))
+    return voters, *tiers_of(protocol, config)
+
+
+def survived(tiers: Tiers, network: Network, regions: Regions) -> Survived:
+    """Return the failures that a placement survives."""
+    return Survived(
+        regions=_places_survived(tiers, _pattern(tuple(map(network.region_of, regions)))),
+        zones=_places_survived(tiers, _pattern(regions)),
+        machines=min(tier.tolerance for tier in _essential(tiers)),
+    )
+
+
+def excess(tiers: Tiers, survive: int | str, network: Network | None, regions: Regions) -> int:
+    """Return by how many servers a placement fails to `survive`; 0 if it survives."""
+    if survive == "region" and network and network.zones:
+        regions = tuple(map(network.region_of, regions))
+    return _excess(tiers, survive, _pattern(regions))
+
+
+def _pattern(places: Sequence[str]) -> tuple[int, ...]:
+    """Return which voters share a place. Placements are many, but their patterns are few."""
+    return tuple(map(places.index, places))
+
+
+def _essential(tiers: Tiers) -> Iterator[Tier]:
+    """Yield the voters, and each further tier that the cluster cannot do without."""
+    yield tiers[0]
+    yield from (tier for tier in tiers[1:] if tier.tolerance < len(tier.hosts))
+
+
+def _hosts_by_place(tier: Tier, pattern: tuple[int, ...]) -> list[int]:
+    """Return how many hosts of a tier each place has, the fullest first."""
+    return sorted(Counter(islice(cycle(pattern), len(tier.hosts))).values(), reverse=True)
+
+
+@lru_cache(maxsize=4096)
+def _places_survived(tiers: Tiers, pattern: tuple[int, ...]) -> int:
+    return min(
+        sum(lost <= tier.tolerance for lost in accumulate(_hosts_by_place(tier, pattern)))
+        for tier in _essential(tiers)
+    )
+
+
+@lru_cache(maxsize=4096)
+def _excess(tiers: Tiers, survive: int | str, pattern: tuple[int, ...]) -> int:
+    if isinstance(survive, int):
+        return sum(max(min(survive, len(tier.hosts)) - tier.tolerance, 0) for tier in tiers)
+    return sum(
+        max(lost - tier.tolerance, 0) for tier in tiers for lost in _hosts_by_place(tier, pattern)
+    )
