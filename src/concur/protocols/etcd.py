@@ -19,6 +19,7 @@ nearest member; etcd's own client rotates over the endpoints that it is given.
 """
 
 from collections.abc import Iterable, Mapping
+from typing import ClassVar
 
 import msgspec
 from msgspec.structs import replace
@@ -31,7 +32,7 @@ from concur.parts.client import Operation, Request
 from concur.parts.connected import Answer, Call, ConnectedClient, ConnectedServer, Forward
 from concur.parts.leader_liveness import AnnounceCommit
 from concur.parts.parameters import cluster_wide
-from concur.parts.profile import Member, Profile, request_deadline_s
+from concur.parts.profile import Member, Profile
 from concur.protocols.raft import Raft
 from concur.protocols.raft.messages import Appended, AppendEntries
 from concur.protocols.raft.replica import Replica
@@ -251,6 +252,13 @@ class Etcd(Profile, Raft):
     situations = ()  # type: ignore[assignment]
     tags = Tags(leader=True, recovers_wiped=False)
     settable = ("pre_vote",)
+    heartbeats_lost = 2  # a follower's first tick is already under way
+    election_ticks_min = ELECTION_TICKS_MIN
+    setting_names: ClassVar[Mapping[str, str]] = {
+        "election_timeout_s": "election-timeout",
+        "heartbeat_s": "heartbeat-interval",
+        "deadline_s": "the request deadline",
+    }
     ports = (2379, 2380)
     suffix = ".yaml"
     replica, client = EtcdMember, EtcdClient
@@ -275,13 +283,14 @@ class Etcd(Profile, Raft):
             )
 
     def search_space(self, context: SearchContext) -> SearchSpace:
-        """Try a heartbeat for each round trip, with the fewest ticks and with the usual ten."""
-        tick_s = self.searched_heartbeat_s(context.ticks(1))
-        timeouts = [(round(n * tick_s, 3), round(2 * n * tick_s, 3)) for n in (5, 10)]
-        return {
-            "heartbeat_s": (tick_s,), "election_timeout_s": timeouts[: 1 + context.faults],
-            "deadline_s": (request_deadline_s(context),), "pre_vote": (True,),
-        }  # fmt: skip
+        return super().search_space(context) | {"pre_vote": (True,)}
+
+    def other_changes(self) -> Iterable[str]:
+        if self.pre_vote:
+            yield (
+                "pre-vote is on, as it is from etcd 3.5, so that a member that rejoins cannot "
+                "depose the leader. Price: one more round trip in an election."
+            )
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
         majority = replicas // 2 + 1
@@ -305,10 +314,9 @@ class Etcd(Profile, Raft):
         return None
 
     def configuration(self, node: str, members: Mapping[str, Member], storage: str) -> str:
-        tick_s, timeout_s = self.heartbeat_s, self.election_timeout_s[0]
         self.require_whole_ticks()
         urls = {name: [f"http://{m.host}:{p}" for p in m.ports] for name, m in members.items()}
-        settings = {
+        settings: dict[str, object] = {
             "name": node,
             "data-dir": storage,
             "listen-client-urls": f"http://127.0.0.1:{members[node].ports[0]}",
@@ -317,14 +325,21 @@ class Etcd(Profile, Raft):
             "advertise-client-urls": urls[node][0],
             "initial-advertise-peer-urls": urls[node][1],
             "initial-cluster": ",".join(f"{name}={own[1]}" for name, own in urls.items()),
-            "heartbeat-interval": round(1000 * tick_s),
-            "election-timeout": round(1000 * timeout_s),
-            "pre-vote": self.pre_vote,
-            "snapshot-count": self.snapshot_every,
         }
+        # A default that is written out would override the better one of a later version.
+        defaults = Etcd()._tuning()
+        settings |= {key: value for key, value in self._tuning().items() if value != defaults[key]}
         return "".join(
             f"{key}: {msgspec.json.encode(value).decode()}\n" for key, value in settings.items()
         )
+
+    def _tuning(self) -> dict[str, int]:
+        return {
+            "heartbeat-interval": round(1000 * self.heartbeat_s),
+            "election-timeout": round(1000 * self.election_timeout_s[0]),
+            "pre-vote": self.pre_vote,
+            "snapshot-count": self.snapshot_every,
+        }
 
     def instructions(self, node: str) -> Iterable[str]:
         yield "Beyond loopback, put this host's IP address in the listen URLs, and set up TLS."

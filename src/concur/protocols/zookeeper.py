@@ -25,6 +25,7 @@ shuffles the servers that it is given.
 
 from collections.abc import Iterable, Mapping
 from functools import cached_property
+from typing import ClassVar
 
 from concur.base import Tags
 from concur.effects import LinkUp, PeerDown, Timer
@@ -33,11 +34,11 @@ from concur.node import on, seconds
 from concur.parts.client import Request
 from concur.parts.connected import Answer, Call, ConnectedClient, ConnectedServer, Forward
 from concur.parts.parameters import cluster_wide, duration, setting
-from concur.parts.profile import Member, Profile, request_deadline_s
+from concur.parts.profile import Member, Profile
 from concur.protocols.zab import Zab
 from concur.protocols.zab.messages import Ack, AckEpoch, Notification, Ping, Pong, Propose
 from concur.protocols.zab.replica import DISCOVERY, FOLLOWING, LOOKING, Replica
-from concur.search_hints import RequestPath, SearchContext, SearchSpace
+from concur.search_hints import RequestPath, SearchContext
 from concur.values import Map
 
 __all__ = ["ZooKeeper"]
@@ -45,6 +46,8 @@ __all__ = ["ZooKeeper"]
 FINALIZE_S = 0.2
 INIT_LIMIT_S = 20
 """The time that a follower gets to fetch a snapshot, which shorter ticks must not shorten."""
+SESSION_MS_MAX = 40_000
+"""Likewise the longest session that a client may ask for."""
 
 
 class Commit(Message, frozen=True):
@@ -260,6 +263,13 @@ class ZooKeeper(Profile, Zab):
     tags = Tags(leader=True, recovers_wiped=False, consistency="sequential")
     settable = ("reconnect_s_max", "read_replicas")
     heartbeats_per_tick = 2
+    election_s_min = 1.0
+    setting_names: ClassVar[Mapping[str, str]] = {
+        "election_timeout_s": "syncLimit times tickTime",
+        "heartbeat_s": "tickTime",
+        "deadline_s": "the session timeout",
+    }
+    deadline_price = "a client that is silent for that long loses its session and its locks"
     ports = (2181, 2888, 3888)
     suffix = ".cfg"
     replica, client = ZooKeeperServer, ZooKeeperClient
@@ -290,14 +300,8 @@ class ZooKeeper(Profile, Zab):
         if len(set(self.election_timeout_s)) > 1:
             yield f"election_timeout_s {self.election_timeout_s}: is not random, expected [T,T]"
 
-    def search_space(self, context: SearchContext) -> SearchSpace:
-        """Scale the tick to the round trip, and keep the usual `syncLimit`."""
-        half_s = self.searched_heartbeat_s(max(context.round_trip_s / 2, 0.1))
-        timeouts = [(round(n * half_s, 3),) * 2 for n in (10, 20)]
-        return {
-            "heartbeat_s": (half_s,), "election_timeout_s": timeouts[: 1 + context.faults],
-            "deadline_s": (2 * request_deadline_s(context),),
-        }  # fmt: skip
+    def least_deadline_s(self, context: SearchContext) -> float:
+        return 2 * super().least_deadline_s(context)
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
         return RequestPath("nearest"), RequestPath("forwarded", replicas // 2 + 1)
@@ -306,6 +310,10 @@ class ZooKeeper(Profile, Zab):
     def session_timeout_ms(self) -> int:
         """The session timeout, after two thirds of which a client leaves a silent server."""
         return round(1500 * self.deadline_s)
+
+    @property
+    def client_timeout_s(self) -> float:
+        return self.session_timeout_ms / 1000
 
     def wire_bytes(self, message: Message) -> int | None:
         """A QuorumPacket has a header of 20 bytes, and a response the 68 bytes of a Stat."""
@@ -323,26 +331,36 @@ class ZooKeeper(Profile, Zab):
         return None
 
     def configuration(self, node: str, members: Mapping[str, Member], storage: str) -> str:
-        tick_s, timeout_s = 2 * self.heartbeat_s, self.election_timeout_s[0]
+        tick_s, timeout_s = self.tick_s, self.election_timeout_s[0]
         self.require_whole_ticks()
         settings = {
             "tickTime": round(1000 * tick_s),
             "syncLimit": round(timeout_s / tick_s),
             "initLimit": round(max(INIT_LIMIT_S, timeout_s) / tick_s),
-            "minSessionTimeout": min(round(2000 * tick_s), self.session_timeout_ms),
-            "maxSessionTimeout": max(40_000, self.session_timeout_ms),
-            "snapCount": self.snapshot_every,
+            **self._tuning(),
             "dataDir": storage,
             "clientPortAddress": "127.0.0.1",
             "clientPort": members[node].ports[0],
             "admin.enableServer": "false",
             "standaloneEnabled": "false",
-            "peerType": "participant" if members[node].votes else "observer",
         }
+        if not members[node].votes:
+            settings["peerType"] = "observer"
         for name, (host, (_, peers, elections), votes) in members.items():
             role = "" if votes else ":observer"
             settings[f"server.{name.removeprefix('r')}"] = f"{host}:{peers}:{elections}{role}"
         return "".join(f"{key}={value}\n" for key, value in settings.items())
+
+    def _tuning(self) -> dict[str, int]:
+        """Return the optional settings that differ from what ZooKeeper would use anyway."""
+        tick_ms, settings = round(1000 * self.tick_s), {}
+        if self.session_timeout_ms < 2 * tick_ms:
+            settings["minSessionTimeout"] = self.session_timeout_ms
+        if (longest_ms := max(SESSION_MS_MAX, self.session_timeout_ms)) > 20 * tick_ms:
+            settings["maxSessionTimeout"] = longest_ms
+        if self.snapshot_every != ZooKeeper().snapshot_every:
+            settings["snapCount"] = self.snapshot_every
+        return settings
 
     def instructions(self, node: str) -> Iterable[str]:
         yield "Beyond loopback, put this host's address in clientPortAddress, and set up TLS."

@@ -1,0 +1,46 @@
+"""Say why the timeouts of a candidate differ from their defaults."""
+
+from concur.comparison.formatting import figure
+from concur.comparison.placement import round_trip_ns
+from concur.comparison.setting import Setting
+from concur.parts.profile import Profile
+from concur.parts.timeouts import ELECTION, HEARTBEAT, Change, changes
+from concur.search.space import Deployment
+from concur.search_hints import SearchContext
+
+
+def context_of(one: Deployment, given: Setting) -> SearchContext:
+    """Return the round trips that a candidate's timeouts must allow for."""
+    servers = set(one.regions)
+    if isinstance(one.protocol, Profile):  # its timeouts also apply to observers
+        servers.update(given.read_replicas)
+
+    def longest_s(sites: set[str]) -> float:
+        return max(round_trip_ns(given.network, a, b) for a in sites for b in servers) / 1e9
+
+    return SearchContext(
+        replicas=len(one.regions),
+        round_trip_s=longest_s(servers) + given.costs.disk.sync_ns / 1e9,
+        client_round_trip_s=longest_s(set(given.region_of_clients())),
+    )
+
+
+def changed_defaults(one: Deployment, given: Setting) -> tuple[Change, ...]:
+    """Return the changed timeouts of a candidate, each with its reason and its price."""
+    trip_ms = figure(1000 * context_of(one, given).round_trip_s)
+    reasons = {}
+    for change in changes(one.protocol):
+        name = change.parameter
+        if name not in one.tuned:
+            continue
+        if name == HEARTBEAT:
+            reasons[name] = "to fit the election timeout"
+        elif one.shortened_for and change.value_s < change.default_s:
+            reasons[name] = one.shortened_for
+        elif name == ELECTION and one.rejected_timeout_s and change.value_s > change.default_s:
+            reasons[name] = f"as pauses caused an election at {one.rejected_timeout_s:g} s"
+        else:
+            reasons[name] = f"to suit {trip_ms} ms for a round trip and a sync"
+            if name == ELECTION and HEARTBEAT not in one.tuned:
+                reasons[name] += ", and your heartbeat"
+    return changes(one.protocol, reasons)
