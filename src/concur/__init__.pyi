@@ -6,6 +6,7 @@ from concur._codec.records import Added as Added, Formerly as Formerly
 from concur.base import Protocol as Protocol, Role as Role, Tags as Tags, parameter as parameter
 from concur.comparison.compare import compare as compare
 from concur.comparison.comparison import Comparison as Comparison
+from concur.comparison.situation import Situation as Situation
 from concur.embedded.blocking import (
     BlockingConnectedNode as BlockingConnectedNode, BlockingEmbeddedNode as BlockingEmbeddedNode,
     BlockingNode as BlockingNode, connect as connect, embed as embed,

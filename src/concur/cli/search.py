@@ -31,18 +31,20 @@ if TYPE_CHECKING:
 GOAL = Panel("Goal")
 SPACE = Panel("Search")
 
-COMMON = ("network", "workload", "minimize", "require", "survive", "budget_s", "html", "json")
+COMMON = ("network", "workload", "minimize", "require", "survive", "quick", "html", "json")
 EXAMPLES = """Examples:
 
 concur search --network aws-15 --workload ycsb-b --survive region --minimize latency_ms_p99
 
 concur search --network rtt.csv --workload ops.csv --survive region --require 'unavailable_s<2' --emit-config nodes --rehearse
 
+concur search --network wan-5 --workload ycsb-b:rate_total=100 --quick
+
 concur search raft epaxos --maximize throughput --vary batch_max=1,16,256 --html report.html
 
 concur search etcd --network wan-5 --workload ycsb-b:rate_total=100 --survive region --emit-config etcd --rehearse
 
-Exit status: 0 with a recommendation, 1 if nothing meets the requirements, a candidate violated its guarantee or the rehearsed cluster did not recover, 2 for bad input, 3 if a budget ran out before there was a recommendation, or a bound of --require is not confirmed."""  # noqa: E501
+Exit status: 0 with a recommendation, 1 if nothing was found that meets the requirements, a candidate violated its guarantee or the rehearsed cluster did not recover, 2 for bad input, 3 if a budget ran out before there was a recommendation, or a bound of --require is not confirmed, as with --quick."""  # noqa: E501
 
 
 class Goal(Options):
@@ -107,6 +109,9 @@ class Space(Options):
     )
     strategy: str = SPACE.option("auto, halving, grid, random or optuna.", "NAME", default="auto")
     trials: int | None = SPACE.option("Candidates that random and optuna try. Default: 30.")
+    quick: bool = SPACE.switch(
+        "Stop at the provisional answer, after about ten runs. It confirms no requirement."
+    )
     budget_s: float | None = SPACE.option("Stop after this many seconds, with the best so far.")
     store: str | None = SPACE.option(
         "Where finished runs are kept, so that the same command resumes; none keeps nothing. "
@@ -162,8 +167,9 @@ def search(
 ) -> int:
     """Find the best protocol, settings and placement for your network, load and faults.
 
-    Candidates run in the simulator on the same seeds and faults, and every history is checked. The
-    finalists are measured again on fresh seeds. After an interruption, the same command resumes.
+    An estimate by arithmetic comes at once, then a provisional answer, and then the confirmed one.
+    Candidates run in the simulator on the same seeds and faults, and every history is checked.
+    After an interruption, the same command resumes.
     """
     from concur.search import ProtocolSearch, SearchStopped
 
@@ -178,7 +184,9 @@ def search(
         _check_client_path(calm, (protocols or []) if outputs.rehearse else None)
     try:
         with ticking("searching") as tell:
-            searcher.fit(progress=lambda *now: tell(_progress(searcher, *now)), **given)
+            searcher.fit(
+                progress=lambda *now: tell(_progress(searcher, *now)), announce=warn, **given
+            )
     except SearchStopped:
         return _report(searcher, outputs, None, stopped=True)
     sweeps = outputs.sweep or outputs.sweep_max is not None
@@ -216,7 +224,9 @@ def _status(found: "SearchResult") -> int:
     if found.best is not None or found.violations:
         met = all(found.verdicts.get(str(one)) == "met" for one in found.objective.requirements)
         return 1 if found.violations else 0 if met else UNDECIDED
-    return 1 if found.complete and any(trial.misses for trial in found.trials) else UNDECIDED
+    is_thorough = found.complete and not found.provisional
+    missed = is_thorough and any(trial.misses for trial in found.trials)
+    return 1 if missed or found.impossible else UNDECIDED
 
 
 def _last(option: str, values: list[str] | None) -> str | None:
@@ -267,7 +277,7 @@ def _progress(
     text = f"{stage}: {done:,} of {total:,} runs"
     if best is None:
         return text
-    metric = searcher.minimize or searcher.maximize or "latency_ms_p99"
+    metric = str(searcher.minimize or searcher.maximize or "latency_ms_p99")
     where = ", ".join(dict.fromkeys(best.deployment.regions))
     return f"{text}; best so far {best.row.protocol} in {where}: {shown(metric, abs(best.loss))}"
 

@@ -8,4 +8,5 @@ from concur.comparison.measurement import Measurement as Measurement
 from concur.comparison.phases import Phase as Phase
 from concur.comparison.results import Results as Results, Row as Row
 from concur.comparison.run import Run as Run
+from concur.comparison.situation import Situation as Situation
 from concur.comparison.sweep import Point as Point, Sweep as Sweep

@@ -29,7 +29,8 @@ from concur.comparison.losses import loss_task, lost_regions
 from concur.comparison.placement import Placement, election_warnings, place
 from concur.comparison.results import Row, row_of
 from concur.comparison.run import Run, Task, run
-from concur.comparison.setting import Setting, seeds_of, setting_and_notes
+from concur.comparison.setting import Setting, replica_count, seeds_of, setting_and_notes
+from concur.comparison.situation import Places, Situation, inputs
 from concur.comparison.sweep import Sweep, at_rate, rate_range
 from concur.errors import BadInput, InputWarning
 from concur.faults.catalogue import RegionDown
@@ -43,31 +44,36 @@ from concur.workloads import Workload
 
 Progress = Callable[[int, int, str], None]
 """Called with the number of finished runs, the number known so far, and the last one's name."""
+NO_MACHINE_LOSSES = (
+    "survive: only a search simulates the loss of single machines; to compare protocols under "
+    "one, give faults='leader-crash'"
+)
 
 
 @plain_arguments
 def compare(
     protocols: "Named | Sequence[Named] | None" = None,
+    situation: Situation | None = None,
     *,
-    network: "str | os.PathLike[str] | Network | Frame" = "lan",
+    network: "str | os.PathLike[str] | Network | Frame | None" = None,
     workload: "str | os.PathLike[str] | Workload | Frame | None" = None,
-    faults: "str | os.PathLike[str] | Schedule" = "none",
+    faults: "str | os.PathLike[str] | Schedule | None" = None,
     replicas: int | None = None,
-    clients: int | None = None,
+    clients: int | Mapping[str, int] | None = None,
     seconds: float | None = None,
     warmup_s: float | None = None,
     seeds: "int | Iterable[int]" = 0,
     machine: "str | Machine[Any, Any] | None" = None,
     spares: int | None = None,
     leader: str | None = None,
-    replica_regions: "str | Sequence[str] | None" = None,
-    client_regions: "str | Sequence[str] | None" = None,
+    replica_regions: Places | None = None,
+    client_regions: Places | None = None,
     costs: "str | os.PathLike[str] | Costs | None" = None,
     disk_sync_ms: float | None = None,
     cpu_budget: int | None = None,
-    gateway: bool = False,
-    witness: "str | Sequence[str] | None" = None,
-    read_replicas: "str | Sequence[str] | None" = None,
+    gateway: bool | None = None,
+    witness: Places | None = None,
+    read_replicas: Places | None = None,
     prices: "str | os.PathLike[str] | Mapping[str, Any] | None" = None,
     consistency: str = "linearizable",
     sweep: bool = False,
@@ -91,21 +97,34 @@ def compare(
         `:key=value,...` with the protocol's parameters, `replicas` or `leader`. Default: every
         protocol that runs a state machine, can serve the workload, can run on the network and
         guarantees `consistency`.
+    situation : Situation, optional
+        The network, clients, load, disks, prices and failures. `Situation` documents the
+        keywords from `network` to `faults`, each of which replaces its field of that name.
     network : str, path or Network, default "lan"
-        A preset such as "wan-5", or a file of round-trip times (docs/reference/networks.md).
+        A preset such as "wan-5", or a table of round-trip times.
     workload : str, path or Workload, optional
-        A preset such as "ycsb-b:rate_total=500", a YCSB property file, or a trace
-        (docs/reference/workloads.md).
-        Default: "ycsb-a" in a closed loop, or what fits `machine` or the
-        named protocols.
+        A preset such as "ycsb-b:rate_total=500", a YCSB property file, or a trace.
+    machine : str or Machine, optional
+        The replicated state machine.
+    clients : int or dict, optional
+        The number of clients, in total or by region.
+    client_regions : list of str or dict, optional
+        Where clients go, round robin or by weight.
+    gateway : bool, default False
+        Whether clients connect to the nearest replica's gateway.
+    costs : str, path or Costs, optional
+        The cost model.
+    disk_sync_ms : float, optional
+        How long a disk sync takes, in milliseconds.
+    cpu_budget : int, optional
+        The number of cores that all servers of a protocol share.
+    prices : str, path or dict, optional
+        A price list, or "example". Rows then have `cost_per_month` and a `bill`.
     faults : str, path or Schedule, default "none"
-        "all", kinds such as "leader-crash,region-down:virginia", or a JSON schedule
-        (docs/reference/faults.md). All protocols get the same faults at the same times.
+        "all", kinds such as "leader-crash", or a JSON schedule.
     replicas : int, optional
         The number of replicas of each protocol that does not name its own. Default: 5, or one
         for each of `replica_regions` if it lists more.
-    clients : int, optional
-        Default: 50, more if `rate_total` needs them, or as many as a trace names.
     seconds : float, optional
         The length of the load in simulated seconds. Default: all of a trace; otherwise 30, or 5
         if messages take under a millisecond.
@@ -114,38 +133,21 @@ def compare(
         a tenth of the load and at most 2.
     seeds : int or iterable of int, default 0
         One seed, or several such as `range(4)`. Protocols are ranked from four seeds on.
-    machine : str or Machine, optional
-        The replicated state machine. Default: the one that the workload is for.
     spares : int, optional
         Extra replicas that a membership change can add. Default: 2 if `faults` has such a change.
     leader : str, optional
         The leader's region. Default: the best one for the clients by round-trip arithmetic.
-    replica_regions : list of str, optional
+    replica_regions : list of str or dict, optional
         Where replicas go, round robin. Default: as the network says, or else the leader's region
         and the others, nearest first; they are spread out if that serves the protocol better.
         A chain keeps the listed order, and `leader` moves a region to its head.
-    client_regions : list of str, optional
-        Where clients go, round robin. Default: as the trace or the network says, or else all.
-    costs : str, path or Costs, optional
-        The cost model: a file that `concur calibrate` wrote (docs/guides/calibrate.md), whose
-        shared cores apply only on a network with one region, or a `Costs`, which applies as it is.
-    disk_sync_ms : float, optional
-        How long a disk sync takes, in milliseconds. Default: as `costs` says, or 0.1.
-    cpu_budget : int, optional
-        The number of cores that all servers of a protocol share, so that every protocol has the
-        same resources. Default: as `costs` says, or one core for each server.
-    gateway : bool, default False
-        Whether clients connect to the nearest replica's gateway, as Redis clients do, instead of
-        running the protocol. Costs that have a gateway imply it.
-    witness : str or list of str, optional
+        A dict such as `{"virginia": 2, "tokyo": 1}` gives the exact number in each region.
+    witness : str, list of str or dict, optional
         The region of each witness: one of the `replicas`, which votes but serves no clients and
         does not stay leader. By default, no other replica goes there.
-    read_replicas : str or list of str, optional
+    read_replicas : str, list of str or dict, optional
         The region of each read replica, which does not vote and is not among the `replicas`. The
         protocol's `staleness_s` makes its reads local.
-    prices : str, path or dict, optional
-        A price list (docs/reference/networks.md), or "example". Rows then have `cost_per_month` and
-        a `bill`. The workload must have a fixed rate.
     consistency : str, default "linearizable"
         The weakest acceptable model (docs/guides/consistency.md). The protocols that guarantee it
         are ranked together. A weaker one runs only if it is named, and is not ranked against them.
@@ -157,6 +159,7 @@ def compare(
     lose : str or list of str, optional
         "each-region", "each-zone", or the names of some. In further runs without `faults`, each
         fails and stays down. A row's `losses` give the outage and the settled latency.
+        Default: each region or zone, if the situation is to `survive` that.
     jobs : int, optional
         How many processes run at once. Default: one for each core, or for each worker of the
         cluster at `address`. It changes no result.
@@ -257,14 +260,14 @@ class Plan(msgspec.Struct, frozen=True):
 
 def prepare(
     protocols: "Named | Sequence[Named] | None" = None,
+    situation: Situation | None = None,
     *,
-    faults: "str | os.PathLike[str] | Schedule" = "none",
     seeds: "int | Iterable[int]" = 0,
     consistency: str = "linearizable",
     sweep: bool = False,
     sweep_max: float | None = None,
     lose: "str | Sequence[str] | None" = None,
-    **conditions: Any,
+    **keywords: Any,
 ) -> Plan:
     """Validate the arguments, which are those of `compare`, and return a `Plan`.
 
@@ -274,10 +277,17 @@ def prepare(
     if not isinstance(consistency, str):
         raise BadInput(f"consistency: {consistency!r:.60}, expected the name of a model")
     parse(consistency)
-    if conditions.get("workload") is None and conditions.get("machine") in (None, "transactions"):
-        conditions["workload"] = shared_transactions(protocols)
-    given, notes = setting_and_notes(conditions)
-    if conditions.get("workload") is None:
+    asked = inputs(situation, **keywords)
+    situation = asked.situation
+    if situation.workload is None and situation.machine in (None, "transactions"):
+        situation = situation.replace(workload=shared_transactions(protocols))
+    given, notes = setting_and_notes(asked._replace(situation=situation))
+    if lose is None and isinstance(situation.survive, str):
+        lose = f"each-{situation.survive}"
+    elif lose is None and situation.survive:
+        notes.append(NO_MACHINE_LOSSES)
+        warnings.warn(notes[-1], InputWarning, stacklevel=3)
+    if situation.workload is None:
         given = with_served_workload(protocols, given)
     rates = rate_range(given, sweep_max) if sweep or sweep_max is not None else None
     if rates is not None and not given.workload.open_loop:
@@ -290,16 +300,17 @@ def prepare(
         raise BadInput(
             f"spares: {given.spares}, but {names} never change their members; omit --spares"
         )
+    placed = len(given.replica_regions + given.witnesses)
     placements = tuple(
         place(
             given,
-            one.replicas or given.replicas,
+            replica_count(asked.layout._replace(replicas=one.replicas or given.replicas), placed),
             given.leader if one.leader is None else given.network.region(one.leader),
             one.protocol,
         )
         for one in candidates
     )
-    spec = faults if isinstance(faults, str | Schedule) else f"@{os.fspath(faults)}"
+    spec = asked.faults
     schedules = {}
     left_out: list[str] = []
     for replicas in dict.fromkeys(len(placement.replicas) for placement in placements):
@@ -333,7 +344,7 @@ def prepare(
         placements=placements,
         skipped=skipped,
         setting=given,
-        faults=spec.removeprefix("@") if isinstance(spec, str) else "written by hand",
+        faults=asked.faults_label,
         seeds=numbers,
         schedules=schedules,
         left_out=tuple(dict.fromkeys(left_out)),

@@ -11,6 +11,8 @@ from typing import Any
 import msgspec
 
 from concur._internal.notebook import Frame, plain, plain_arguments
+from concur.comparison.region_lists import by_count, by_weight, names_of
+from concur.comparison.situation import Inputs, Layout, Places, Situation, Timing, inputs
 from concur.errors import BadInput, InputWarning, between, whole
 from concur.machines import Machine, machine
 from concur.sessions import IN_FLIGHT_MAX
@@ -22,7 +24,7 @@ from concur.simulate.prices import Prices, read_prices
 from concur.simulate.simulation import CLIENTS_MAX, SECONDS_MAX
 from concur.workloads import Mix, Recorded, Workload, default_workload, workload
 
-REPLICAS = 5
+REPLICAS, REPLICAS_MAX = 5, 1000
 CLIENTS = 50
 WORKLOAD = "ycsb-a"
 FAR_S, NEAR_S = 30.0, 5.0
@@ -126,108 +128,153 @@ class Setting(msgspec.Struct, frozen=True):
         return _round_trip_max_s(self.network, self.costs)
 
 
-@plain_arguments
-def setting(
-    *,
-    network: "str | os.PathLike[str] | Network | Frame" = "lan",
-    workload: "str | os.PathLike[str] | Workload | Frame | None" = None,
-    machine: "str | Machine[Any, Any] | None" = None,
-    replicas: int | None = None,
-    clients: int | None = None,
-    seconds: float | None = None,
-    warmup_s: float | None = None,
-    check_s_max: float = 60.0,
-    spares: int | None = None,
-    leader: str | None = None,
-    replica_regions: "str | Sequence[str] | None" = None,
-    client_regions: "str | Sequence[str] | None" = None,
-    costs: "str | os.PathLike[str] | Costs | None" = None,
-    disk_sync_ms: float | None = None,
-    cpu_budget: int | None = None,
-    gateway: bool = False,
-    witness: "str | Sequence[str] | None" = None,
-    read_replicas: "str | Sequence[str] | None" = None,
-    prices: "str | os.PathLike[str] | Mapping[str, Any] | None" = None,
-) -> Setting:
-    """Look up names and files, and fill in defaults. `compare` documents the parameters.
-
-    Raises BadInput.
-    """
-    load, state = load_and_machine(workload, machine)
-    named = [*_names(replica_regions), *_names(client_regions)]
-    named += load.recording().regions if isinstance(load, Recorded) else ()
-    named += [*_names(witness), *_names(read_replicas)] if named else []
-    where = networks.network(network, needed=[*named, leader] if named and leader else named)
-    if not isinstance(network, Network):
-        _note_wrong_unit(where)
-    if isinstance(load, Mix) and load.written_first:  # load the records before measurement
-        load = msgspec.structs.replace(load, written_first=False)
-    if seconds is not None:
-        between("seconds", seconds, 0.1, SECONDS_MAX)
-        if isinstance(load, Recorded):
-            load = _first_seconds(load, seconds)
-    leader = None if leader is None else where.region(leader)
-    listed = _regions(where, replica_regions) or where.replica_regions
-    named_witnesses = _regions(where, witness)
-    listed, witnesses = _witness_sites(where, listed, named_witnesses)
-    readers = _regions(where, read_replicas)
-    if replicas is None:
-        replicas = max(REPLICAS, len(listed) + len(witnesses))
-    whole("replicas", replicas, 1, 1000)
-    if spares is not None:
-        whole("spares", spares, 0, 1000)
-    between("check_s_max", check_s_max, 0.0, math.inf)
-    costs = _costs(costs, where, disk_sync_ms, cpu_budget)
-    if gateway and costs.gateway is None:
-        costs = msgspec.structs.replace(costs, gateway=Gateway())
-    round_trip_s = _round_trip_max_s(where, costs)
-    count = _default_clients(load, round_trip_s) if clients is None else clients
-    whole("clients", count, 1, CLIENTS_MAX)
-    if client_regions is not None and load.client_regions(count) is not None:
-        raise BadInput(
-            f"client regions: the trace {load.name} places its clients by its region column, "
-            "expected only one of the two"
-        )
-    if load.client_regions(count) is None:
-        senders = min(count, load.clients_recorded() or count)
-        networks.note_unplaced("client", _names(client_regions) or where.client_regions, senders)
-    whole_trace = False
-    if isinstance(load, Recorded):
-        seconds, whole_trace = _trace_length(load, seconds, count, round_trip_s)
-    elif seconds is None:
-        seconds = default_seconds(where)
-    if warmup_s is None:
-        warmup_s = 0.0 if isinstance(load, Recorded) else min(2.0, seconds / 10)
-    between("warmup", warmup_s, 0.0, seconds)
-    if warmup_s == seconds:
-        raise BadInput(f"warmup: {warmup_s:g}, expected less than the {seconds:g} s of the run")
-    return Setting(
-        where, load, state, replicas, count, seconds, warmup_s, check_s_max, spares, costs,
-        leader=leader,
-        replica_regions=listed,
-        # Sorted, so that no result depends on the order of a matrix's rows.
-        client_regions=(
-            _regions(where, client_regions)
-            or where.client_regions
-            or tuple(sorted(where.whole_regions()))
-        ),
-        whole_trace=whole_trace,
-        clients_given=clients is not None,
-        witnesses=witnesses,
-        read_replicas=where.spread(readers, len(readers)),
-        avoided=_avoided(where, named_witnesses, [name for name in readers if name != leader]),
-        prices=None if prices is None else read_prices(prices, where),
-    )  # fmt: skip
+def setting(situation: Situation | None = None, **keywords: Any) -> Setting:
+    """Return the setting for a situation and the keywords of `compare`. Raises BadInput."""
+    return _resolve(inputs(situation, **keywords))
 
 
-def setting_and_notes(conditions: Mapping[str, Any]) -> tuple[Setting, list[str]]:
-    """Return the `setting` of `conditions`, and the text of each `InputWarning` that it gave."""
+def setting_and_notes(asked: Inputs) -> tuple[Setting, list[str]]:
+    """Return the setting, and the text of each `InputWarning` that it gave. Raises BadInput."""
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", InputWarning)
-        given = setting(**conditions)
+        given = _resolve(asked)
     for warning in caught:
         warnings.warn(warning.message, stacklevel=4)
     return given, [str(w.message) for w in caught if w.category is InputWarning]
+
+
+def _resolve(asked: Inputs) -> Setting:
+    """Look up names and files, and fill in defaults."""
+    situation, layout, timing = _with_client_total(asked.situation), asked.layout, asked.timing
+    load, state = load_and_machine(situation.workload, situation.machine)
+    where = _network(situation, layout, load)
+    if isinstance(load, Mix) and load.written_first:  # load the records before measurement
+        load = msgspec.structs.replace(load, written_first=False)
+    if timing.seconds is not None:
+        between("seconds", timing.seconds, 0.1, SECONDS_MAX)
+        if isinstance(load, Recorded):
+            load = _first_seconds(load, timing.seconds)
+    between("check_s_max", timing.check_s_max, 0.0, math.inf)
+    costs = _costs(situation, where)
+    round_trip_s = _round_trip_max_s(where, costs)
+    clients = _client_count(situation, load, round_trip_s)
+    client_regions = _client_regions(situation.client_regions, where, load, clients)
+    if isinstance(load, Recorded):
+        seconds, whole_trace = _trace_length(load, timing.seconds, clients, round_trip_s)
+    else:
+        seconds, whole_trace = timing.seconds or default_seconds(where), False
+    given = Setting(
+        network=where,
+        workload=load,
+        machine=state,
+        replicas=REPLICAS,
+        clients=clients,
+        seconds=seconds,
+        warmup_s=_warmup_s(timing, load, seconds),
+        check_s_max=timing.check_s_max,
+        costs=costs,
+        client_regions=client_regions,
+        whole_trace=whole_trace,
+        clients_given=situation.clients is not None,
+        prices=None if situation.prices is None else read_prices(situation.prices, where),
+    )
+    return _with_servers(given, layout)
+
+
+def _with_client_total(situation: Situation) -> Situation:
+    """Turn numbers of clients by region into their total, and weights that give those numbers."""
+    if not isinstance(counts := situation.clients, Mapping):
+        return situation
+    if situation.client_regions is not None:
+        raise BadInput(
+            "clients and client_regions: both place the clients, expected one number for clients, "
+            "or no client_regions"
+        )
+    total = len(by_count("clients", counts, CLIENTS_MAX))
+    return situation.replace(clients=total, client_regions=counts)
+
+
+def _network(situation: Situation, layout: Layout, load: Workload) -> Network:
+    """Return the network. A table may have gaps outside the regions that the user names."""
+    named = [*names_of(layout.replica_regions), *names_of(situation.client_regions)]
+    named += load.recording().regions if isinstance(load, Recorded) else ()
+    if named:
+        named += [*names_of(layout.witness), *names_of(layout.read_replicas)]
+        named += [layout.leader] if layout.leader else []
+    where = networks.network(situation.network, needed=named)
+    if not isinstance(situation.network, Network):
+        _note_wrong_unit(where)
+    return where
+
+
+def _client_count(situation: Situation, load: Workload, round_trip_s: float) -> int:
+    count = _default_clients(load, round_trip_s) if situation.clients is None else situation.clients
+    assert not isinstance(count, Mapping)
+    whole("clients", count, 1, CLIENTS_MAX)
+    return count
+
+
+def _client_regions(
+    places: Places | None, where: Network, load: Workload, clients: int
+) -> tuple[str, ...]:
+    """Return the regions over which the clients go round robin."""
+    # Sorted, so that no result depends on the order of a matrix's rows.
+    default = where.client_regions or tuple(sorted(where.whole_regions()))
+    if load.client_regions(clients) is not None:
+        if places is not None:
+            raise BadInput(
+                f"client regions: the trace {load.name} places its clients by its region column, "
+                "expected only one of the two"
+            )
+        return default
+    senders = min(clients, load.clients_recorded() or clients)
+    spelling = {name: where.region(name) for name in names_of(places)}
+    names = by_weight(places, senders) if isinstance(places, Mapping) else names_of(places)
+    networks.note_unplaced("client", names or where.client_regions, senders)
+    return tuple(spelling[name] for name in names) or default
+
+
+def _warmup_s(timing: Timing, load: Workload, seconds: float) -> float:
+    if timing.warmup_s is None:
+        return 0.0 if isinstance(load, Recorded) else min(2.0, seconds / 10)
+    between("warmup", timing.warmup_s, 0.0, seconds)
+    if timing.warmup_s == seconds:
+        raise BadInput(f"warmup: {seconds:g}, expected less than the {seconds:g} s of the run")
+    return timing.warmup_s
+
+
+def _with_servers(given: Setting, layout: Layout) -> Setting:
+    """Return the setting with the numbers and places of its servers."""
+    where = given.network
+    leader = None if layout.leader is None else where.region(layout.leader)
+    listed = _regions(where, "replicas", layout.replica_regions) or where.replica_regions
+    named_witnesses = _regions(where, "witnesses", layout.witness)
+    listed, witnesses = _witness_sites(where, listed, named_witnesses)
+    readers = _regions(where, "read replicas", layout.read_replicas)
+    if layout.spares is not None:
+        whole("spares", layout.spares, 0, REPLICAS_MAX)
+    return msgspec.structs.replace(
+        given,
+        replicas=replica_count(layout, len(listed) + len(witnesses)),
+        spares=layout.spares,
+        leader=leader,
+        replica_regions=listed,
+        witnesses=witnesses,
+        read_replicas=where.spread(readers, len(readers)),
+        avoided=_avoided(where, named_witnesses, [name for name in readers if name != leader]),
+    )
+
+
+def replica_count(layout: Layout, placed: int) -> int:
+    """Return the number of voters, of which `layout` has `placed` some. Raises BadInput."""
+    is_exact = isinstance(layout.replica_regions, Mapping) and bool(layout.replica_regions)
+    count = layout.replicas
+    if count is None:
+        count = placed if is_exact else max(REPLICAS, placed)
+    whole("replicas", count, 1, REPLICAS_MAX)
+    if is_exact and count != placed:
+        raise BadInput(f"replicas: {count}, but the counts by region give {placed}; omit replicas")
+    return count
 
 
 def _witness_sites(
@@ -250,13 +297,9 @@ def _avoided(where: Network, witnesses: Sequence[str], readers: Sequence[str]) -
     return tuple(sorted(avoided)) if len(avoided) < len(where.regions) else ()
 
 
-def _costs(
-    given: "str | os.PathLike[str] | Costs | None",
-    where: Network,
-    disk_sync_ms: float | None,
-    cpu_budget: int | None,
-) -> Costs:
-    """Return the cost model, in which the two options replace the values of a file."""
+def _costs(situation: Situation, where: Network) -> Costs:
+    """Return the cost model, in which the other fields replace the values of a file."""
+    given, disk_sync_ms, cpu_budget = situation.costs, situation.disk_sync_ms, situation.cpu_budget
     if isinstance(given, str | os.PathLike):
         given = read_costs(given, where)
     costs = DEFAULT if given is None else given
@@ -269,17 +312,13 @@ def _costs(
     if cpu_budget is not None:
         whole("cpu_budget", cpu_budget, 1, CPU_BUDGET_MAX)
         costs = with_cpu_budget(costs, cpu_budget)
+    if situation.gateway and costs.gateway is None:
+        costs = msgspec.structs.replace(costs, gateway=Gateway())
     return costs
 
 
-def _names(names: "str | Sequence[str] | None") -> Sequence[str]:
-    if not isinstance(names, Iterable | None):
-        raise BadInput(f"regions: {names!r:.60}, expected the names of regions")
-    return [name.strip() for name in names.split(",")] if isinstance(names, str) else names or ()
-
-
-def _regions(where: Network, names: "str | Sequence[str] | None") -> tuple[str, ...]:
-    return tuple(map(where.region, _names(names)))
+def _regions(where: Network, what: str, places: Places | None) -> tuple[str, ...]:
+    return tuple(map(where.region, by_count(what, places, REPLICAS_MAX)))
 
 
 def _round_trip_max_s(where: Network, costs: Costs) -> float:

@@ -1,44 +1,33 @@
-"""`ProtocolSearch`: plan a search, screen the candidates, and confirm the finalists."""
+"""`ProtocolSearch`: the public interface of a search, in the manner of scikit-learn."""
 
 import dataclasses
 import os
-import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import closing, suppress
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import closing
 from html import escape
-from inspect import signature
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
-
-import msgspec
 
 from concur._internal.notebook import Frame, plain, plain_arguments
 from concur.backends import workers
 from concur.base import Protocol
 from concur.comparison.candidates import Named
 from concur.comparison.comparison import data_frames
-from concur.comparison.faults import withheld
-from concur.comparison.setting import Setting, seeds_of, setting, setting_and_notes
+from concur.comparison.setting import seeds_of
+from concur.comparison.situation import Inputs, Places, Situation, inputs
 from concur.errors import BadInput, between, whole
 from concur.faults.schedule import Schedule
 from concur.machines import Machine
-from concur.search.evaluator import Evaluator
-from concur.search.evidence import commands_max
-from concur.search.finalists import confirm
-from concur.search.gateway import check_gateway, through_gateway
-from concur.search.headroom import on_server, with_server_costs
-from concur.search.objective import DOWNTIMES, Objective, objective
+from concur.search.objective import Objective, Score, objective
+from concur.search.plan import Method, planned
 from concur.search.recommendation import recommendation
-from concur.search.reproduction import compare_command
-from concur.search.results import Effort, SearchResult, SearchStopped, Trial, ranking
-from concur.search.space import Deployment, Limits, deployments, replica_counts
+from concur.search.results import SearchResult, SearchStopped
+from concur.search.space import Limits, replica_counts
+from concur.search.stages import Announce, Progress, Stages
 from concur.search.store import RunStore
-from concur.search.strategies import Screening, ordered, strategy_named
-from concur.search_hints import two_digits
 from concur.simulate.costs import Costs
-from concur.simulate.network_files.sites import ZONE_RTT_MS_MAX
 from concur.simulate.networks import Network
-from concur.workloads import Recorded, Workload
+from concur.workloads import Workload
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -47,22 +36,16 @@ if TYPE_CHECKING:
 PLACEMENTS = 3
 BUDGET_S_PER_PLACEMENT = 60
 PLACEMENTS_BY_BUDGET_MAX = 30
-SCREENING_SHARE = 0.7
-"""The part of a time budget after which screening ends, so that finalists can be confirmed."""
-COMMANDS = 10_000
-ROUND_TRIPS = 20
-"""Without faults, a run lasts for this many commands of the fastest candidate, or round trips."""
-SECONDS_MIN = 0.1
-"""The shortest run that `compare` accepts, and can therefore reproduce."""
-WARMUP_SHARE = 0.3
-"""Such runs are short, and some protocols first adapt to the network."""
-SHORTEST_COMMANDS = 150
-SHORTEST_ROUND_TRIPS = 4
-SHORTEST_WITH_FAULTS_S = 8.0
-COMMANDS_PER_S_MAX = 200_000.0
-"""About what a simulated server can do, if round trips do not limit a closed loop."""
+TRIALS = 30
 
-Progress = Callable[[str, int, int, Trial | None], None]
+
+class _Unset(int):
+    """The default of `survive`. Unlike an explicit 1, it gives way to the situation's value."""
+
+
+_SURVIVE = _Unset(1)
+_NO_INPUTS = ("self", "replicas", "progress", "announce")
+"""The arguments of `fit` that are not passed to `inputs`."""
 
 
 @dataclasses.dataclass(eq=False, repr=False)
@@ -80,18 +63,21 @@ class ProtocolSearch:
         As for `compare`. Parameters that are given with a name are fixed, and an instance keeps all
         those that are not in `param_grid`. Default: every durable protocol that `concur serve`
         can run.
-    param_grid : dict, optional
+    param_grid : dict or list of dict, optional
         Lists of values by parameter, as in `{"batch_max": [1, 64], "raft.reads": ["lease"]}`. They
-        replace the protocol's own values for that parameter (`Protocol.search_space`).
-    minimize, maximize : str, optional
+        replace the protocol's own values for that parameter (`Protocol.search_space`). A list
+        searches each of its grids.
+    minimize, maximize : str or callable, optional
         The metric to optimise: one of `compare`, or "machines". Default: minimize "latency_ms_p99".
+        A function gets the `Row` of a candidate's runs without losses, and returns its "score".
     require : str or list of str, optional
         Bounds on the median over the seeds, such as "unavailable_s<2", or for the clients of one
         region, "latency_ms_p99@tokyo<200". Those on latency must also hold after each loss of
         `survive`, whichever replica takes over. Downtime is judged on its 95th percentile.
     survive : int, "region" or "zone", default 1
         Stay available after the loss of any this many machines, or of any one region or zone.
-        These losses are simulated for the winner; 0 simulates none.
+        These losses are simulated for the winner; 0 simulates none. It replaces the `survive` of
+        the situation.
     consistency : str, optional
         The weakest acceptable model. Default: "linearizable", or any if `protocols` are named.
     replicas : int or list of int, optional
@@ -109,6 +95,8 @@ class ProtocolSearch:
         the objective is a cost or "unavailable_s", or else "cost_per_month" if there are prices.
     seeds : int or iterable of int, default range(4)
         The seeds for screening. The finalists get as many of the following ones, at least four.
+    quick : bool, default False
+        Stop at the provisional answer, after about ten runs. It confirms no requirement.
     budget_s : float, optional
         Seconds of real time after which the search ends with the best so far.
     store : str or path, optional
@@ -147,12 +135,12 @@ class ProtocolSearch:
     """
 
     protocols: "Named | Sequence[Named] | None" = None
-    param_grid: Mapping[str, Sequence[Any]] | None = None
+    param_grid: Mapping[str, Sequence[Any]] | Sequence[Mapping[str, Sequence[Any]]] | None = None
     _: dataclasses.KW_ONLY
-    minimize: str | None = None
-    maximize: str | None = None
+    minimize: str | Score | None = None
+    maximize: str | Score | None = None
     require: str | Sequence[str] = ()
-    survive: int | str = 1
+    survive: int | str = _SURVIVE
     consistency: str | None = None
     replicas: int | Sequence[int] | None = None
     placements: int | None = None
@@ -160,6 +148,7 @@ class ProtocolSearch:
     trials: int | None = None
     tradeoff: str | None = None
     seeds: int | Iterable[int] = range(4)
+    quick: bool = False
     budget_s: float | None = None
     store: "str | os.PathLike[str] | None" = None
     n_jobs: int | None = None
@@ -181,33 +170,37 @@ class ProtocolSearch:
     @plain_arguments
     def fit(
         self,
+        situation: Situation | None = None,
         *,
-        network: "str | os.PathLike[str] | Network | Frame" = "lan",
+        network: "str | os.PathLike[str] | Network | Frame | None" = None,
         workload: "str | os.PathLike[str] | Workload | Frame | None" = None,
-        faults: "str | os.PathLike[str] | Schedule" = "none",
+        faults: "str | os.PathLike[str] | Schedule | None" = None,
         replicas: int | Sequence[int] | None = None,
-        clients: int | None = None,
+        clients: int | Mapping[str, int] | None = None,
         seconds: float | None = None,
         warmup_s: float | None = None,
         machine: "str | Machine[Any, Any] | None" = None,
         spares: int | None = None,
         leader: str | None = None,
         replica_regions: str | Sequence[str] | None = None,
-        client_regions: str | Sequence[str] | None = None,
+        client_regions: Places | None = None,
         costs: "str | os.PathLike[str] | Costs | None" = None,
         disk_sync_ms: float | None = None,
         cpu_budget: int | None = None,
-        gateway: bool = False,
-        witness: str | Sequence[str] | None = None,
-        read_replicas: str | Sequence[str] | None = None,
+        gateway: bool | None = None,
+        witness: Places | None = None,
+        read_replicas: Places | None = None,
         prices: "str | os.PathLike[str] | Mapping[str, Any] | None" = None,
         check_s_max: float = 60.0,
         progress: Progress | None = None,
+        announce: Announce | None = None,
     ) -> Self:
         """Run the search, set the attributes that end in an underscore, and return self.
 
         Parameters
         ----------
+        situation : Situation, optional
+            The network, clients, load, disks, prices and failures. Keywords replace its fields.
         network, workload, faults, clients, warmup_s, machine, spares, client_regions
             As for `compare`.
         costs, disk_sync_ms, cpu_budget, gateway, witness, read_replicas, prices, check_s_max
@@ -224,6 +217,9 @@ class ProtocolSearch:
         progress : callable, optional
             Called as `progress(stage, done, total, best)` after each run, with the best `Trial` so
             far or None.
+        announce : callable, optional
+            Called with a line of text for the estimate, and one for the provisional answer, as soon
+            as each is known. `announce=print` shows them.
 
         Raises
         ------
@@ -232,96 +228,28 @@ class ProtocolSearch:
         SearchStopped
             On Ctrl-C. The attributes then hold the trials that were finished.
         """
-        arguments, started_s = dict(locals()), time.monotonic()
-        conditions = {k: arguments[k] for k in signature(setting).parameters if k != "replicas"}
+        keywords = {k: v for k, v in locals().items() if k not in _NO_INPUTS}
         self.set_params(**plain(self.get_params()))
-        goal = objective(self.minimize, self.maximize, self.require, self.tradeoff, bool(prices))
-        spec = faults if isinstance(faults, str | Schedule) else f"@{os.fspath(faults)}"
-        has_faults = spec not in ("none", Schedule())
-        screen, seeds = strategy_named(self.strategy, goal, has_faults), seeds_of(self.seeds)
-        given, notes = setting_and_notes(conditions)
-        if gateway:
-            check_gateway(given)
-        given.check_prices()
-        goal = goal.located(given)
-        limits = self._limits(goal, replicas, faults=has_faults)
-        candidates, skipped = deployments(self.protocols, given, limits)
-        timed = seconds is not None or warmup_s is not None
-        if not (timed or limits.faults or isinstance(given.workload, Recorded)):
-            given = _long_enough(given, candidates)
-        notes += [
-            f"Left out {name}: {why}."
-            for name, why in skipped.items()
-            if self.protocols is not None or name.startswith("some settings")
-        ]
-        notes += _notes(goal, given, candidates, spec, limits.faults or self.survive != 0)
-        nearest_ms = min(given.network.round_trips_ms(), default=ZONE_RTT_MS_MAX)
-        if self.survive == "region" and nearest_ms < ZONE_RTT_MS_MAX:
-            notes.append(
-                f"Sites {nearest_ms:g} ms apart count as separate regions. If they are zones that "
-                "can fail together, group them, as in rtt.csv:zones=us-east-1+us-west-2."
-            )
-
-        def report(stage: str, done: int, total: int) -> None:
-            if progress is not None:
-                best = min(evaluator.trials.values(), key=lambda trial: trial.order, default=None)
-                progress(stage, done, total, best if best and best.acceptable else None)
-
-        def collect(complete: bool, **further: Any) -> SearchResult:
-            found = SearchResult(
-                objective=goal,
-                setting=given,
-                faults=spec.removeprefix("@") if isinstance(spec, str) else "written by hand",
-                survive=self.survive,
-                strategy=self.strategy,
-                trials=ranking(evaluator.trials.values()),
-                candidates=len(candidates),
-                complete=complete,
-                skipped=skipped,
-                notes=tuple(dict.fromkeys(notes)),
-                runs=evaluator.runs,
-                reused=evaluator.reused,
-                simulated_s=evaluator.simulated_s,
-                default_costs=costs is None,
-                **further,
-            )
-            if found.best is not None and found.best.effort.final:
-                command = compare_command(found.best, evaluator, conditions)
-                found = msgspec.structs.replace(found, command=command)
-            return self._set_results(found)
-
+        if not isinstance(self.survive, _Unset):
+            keywords["survive"] = self.survive
+        asked = inputs(**keywords)
+        priced = bool(asked.situation.prices)
+        goal = objective(self.minimize, self.maximize, self.require, self.tradeoff, priced)
+        method = self._method()
+        plan = planned(self.protocols, asked, goal, self._limits(asked, goal, replicas), method)
         with (
             closing(RunStore(self.store)) as store,
             workers(self.backend, self.n_jobs, self.address) as pool,
         ):
             store.prune()
-            evaluator = Evaluator(candidates, given, spec, self.survive, goal, store, pool, report)
-            evaluator.commands_max = commands_max(goal, self.budget_s)
-            seconds_min = _shortest_s(given, candidates, spec, limits.faults)
-            screening = Screening(
-                evaluator, Effort(given.seconds, seeds), seconds_min, self.trials or 30
-            )
             try:
-                complete = self._run(screen, screening, started_s)
-                if (best := collect(complete).best) is not None:
-                    server = None
-                    if costs is None:
-                        real = with_server_costs(given, own_disk=disk_sync_ms is not None)
-                        server = on_server(evaluator, best, real, max(4 * seconds_min, 1.0))
-                    collect(complete, server=server, gateway=through_gateway(evaluator, best))
-            except KeyboardInterrupt:
-                raise SearchStopped(collect(False)) from None
+                self._set_results(Stages(plan, store, pool, progress).run(announce))
+            except SearchStopped as stopped:
+                self._set_results(stopped.result)
+                raise
         return self
 
-    def _limits(
-        self, goal: Objective, replicas: int | Sequence[int] | None, faults: bool
-    ) -> Limits:
-        counts = replica_counts(self.replicas if replicas is None else replicas, self.survive)
-        if self.replicas is not None and counts != replica_counts(self.replicas, self.survive):
-            raise BadInput(
-                f"replicas: {replicas} in fit but {self.replicas} in ProtocolSearch, "
-                f"expected only one of them"
-            )
+    def _method(self) -> Method:
         if self.budget_s is not None:
             between("budget_s", self.budget_s, 0.1, 1e9)
         if self.trials is not None:
@@ -330,46 +258,46 @@ class ProtocolSearch:
                 raise BadInput(
                     f"trials: {self.strategy} does not use it, expected random or optuna"
                 )
+        if self.quick and self.strategy != "auto":
+            raise BadInput(
+                f"quick: follows the estimate, and not strategy {self.strategy}; omit one of them"
+            )
+        seeds = seeds_of(self.seeds)
+        return Method(self.strategy, self.trials or TRIALS, seeds, self.budget_s, self.quick)
+
+    def _limits(
+        self, asked: Inputs, goal: Objective, replicas: int | Sequence[int] | None
+    ) -> Limits:
+        survive = 1 if asked.situation.survive is None else asked.situation.survive
+        counts = replica_counts(self.replicas if replicas is None else replicas, survive)
+        if self.replicas is not None and counts != replica_counts(self.replicas, survive):
+            raise BadInput(
+                f"replicas: {replicas} in fit but {self.replicas} in ProtocolSearch, "
+                f"expected only one of them"
+            )
         placements = self.placements
         if placements is None:
             by_budget = int((self.budget_s or 0) / BUDGET_S_PER_PLACEMENT)
-            placements = min(max(PLACEMENTS, by_budget), PLACEMENTS_BY_BUDGET_MAX)
+            least = PLACEMENTS * (2 if goal.function else 1)
+            placements = min(max(least, by_budget), PLACEMENTS_BY_BUDGET_MAX)
         whole("placements", placements, 1, 10**6)
         return Limits(
             param_grid={} if self.param_grid is None else self.param_grid,
             replicas=counts,
-            survive=self.survive,
+            survive=survive,
             consistency=self.consistency,
             placements=placements,
-            metrics=tuple(dict.fromkeys((goal.metric, *(r.subject for r in goal.requirements)))),
-            faults=faults,
+            metrics=goal.subjects,
+            faults=asked.has_faults,
             bounds=goal.requirements,
         )
 
-    def _run(
-        self, screen: Callable[[Screening], None], screening: Screening, started_s: float
-    ) -> bool:
-        """Screen and confirm within the budget, and return whether both steps finished."""
-        evaluator, finished = screening.evaluator, 0
-
-        def finish(screening: Screening) -> None:
-            confirm(screening, screen if finished and screen is ordered else None)
-
-        for step, share in ((screen, SCREENING_SHARE), (finish, 1.0)):
-            if self.budget_s is not None:
-                evaluator.deadline_s = started_s + share * self.budget_s
-            with suppress(TimeoutError):
-                step(screening)
-                finished += 1
-        return finished == 2
-
-    def _set_results(self, result: SearchResult) -> SearchResult:
+    def _set_results(self, result: SearchResult) -> None:
         self.result_, self.results_, self.pareto_ = result, result.columns(), result.pareto
         best = self.best_ = result.best
         self.best_protocol_: Protocol | None = best.deployment.protocol if best else None
         self.best_params_ = best.deployment.parameters if best else None
-        self.best_score_ = abs(best.loss) if best else None
-        return result
+        self.best_score_ = result.objective.value(best.row) if best else None
 
     def recommendation(self, details: bool = True) -> str:
         """Return what `fit` found as `concur search` prints it, with or without `details`."""
@@ -420,57 +348,3 @@ class ProtocolSearch:
     def _repr_html_(self) -> str:
         text = self.recommendation() if hasattr(self, "result_") else repr(self)
         return f'<pre style="white-space: pre-wrap">{escape(text)}</pre>'
-
-
-def _long_enough(given: Setting, candidates: Sequence[Deployment]) -> Setting:
-    """Return the setting with the default length of a run without faults."""
-    fastest = min(max(one.commands_per_s for one in candidates), COMMANDS_PER_S_MAX)
-    needed_s = max(COMMANDS / fastest, ROUND_TRIPS * given.round_trip_max_s())
-    seconds = min(two_digits(max(needed_s, SECONDS_MIN)), given.seconds)
-    return msgspec.structs.replace(
-        given, seconds=seconds, warmup_s=two_digits(WARMUP_SHARE * seconds)
-    )
-
-
-def _shortest_s(
-    given: Setting, candidates: Sequence[Deployment], spec: "str | Schedule", faults: bool
-) -> float:
-    """Return the length of the shortest useful run. A schedule with fixed times is not cut."""
-    if faults and (not isinstance(spec, str) or spec.startswith("@") or spec.endswith(".json")):
-        return given.seconds
-    typical = min(candidates[len(candidates) // 2].commands_per_s, COMMANDS_PER_S_MAX)
-    least_s = max(SHORTEST_COMMANDS / typical, SHORTEST_ROUND_TRIPS * given.round_trip_max_s())
-    return min(max(least_s, SHORTEST_WITH_FAULTS_S * faults), given.seconds)
-
-
-def _notes(
-    goal: Objective,
-    given: Setting,
-    candidates: Sequence[Deployment],
-    spec: "str | Schedule",
-    faults: bool,
-) -> list[str]:
-    """Return warnings about conditions under which the objective says little."""
-    notes = []
-    if goal.metric in DOWNTIMES and not faults:
-        notes.append("Without faults nothing is ever unavailable; add --survive 1 or --faults.")
-    if given.spares:
-        notes.append("Spares take part in the runs, but are not in the recommendation.")
-    leaderless = {one.protocol.label for one in candidates if not one.protocol.tags.leader}
-    if given.leader is not None and leaderless:
-        names = ", ".join(sorted(leaderless))
-        notes.append(f"Without a leader ({names}), --leader only puts a replica in {given.leader}.")
-    if goal.metric == "throughput" and given.workload.open_loop:
-        notes.append("In an open loop, every candidate that keeps up has the same throughput.")
-    elif (
-        "latency" in goal.metric and not given.workload.open_loop and len(given.network.regions) > 1
-    ):
-        notes.append(
-            "In a closed loop, clients near the replicas send more requests and so count for more. "
-            "For equal weights offer a fixed load, as in ycsb-b:rate_total=200."
-        )
-    for replicas in sorted({len(one.regions) for one in candidates}):
-        rivals = dict.fromkeys(one.protocol for one in candidates if len(one.regions) == replicas)
-        left_out = withheld(spec, list(rivals), **given.sizes(replicas))
-        notes += [f"Not injected: {line}" for line in left_out]
-    return notes

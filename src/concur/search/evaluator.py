@@ -16,9 +16,27 @@ from concur.faults.schedule import Schedule
 from concur.search.failures import COMMANDS_MAX, Noise, noise_tasks, resized
 from concur.search.objective import Miss, Objective
 from concur.search.results import Effort, Trial
-from concur.search.space import Deployment
+from concur.search.space import Deployment, failures_survived
 from concur.search.store import RunStore, key_of
 from concur.simulate.liveness import PROPERTY as LIVENESS
+
+
+class Tally(msgspec.Struct):
+    """The distinct runs of a search, and how many of them an earlier search had stored."""
+
+    runs: int = 0
+    reused: int = 0
+    simulated_s: float = 0.0
+    keys: set[str] = msgspec.field(default_factory=set)
+
+    def add(self, task: Task, key: str | None, *, stored: bool) -> None:
+        if key in self.keys:
+            return
+        if key is not None:
+            self.keys.add(key)
+        self.runs += 1
+        self.reused += stored
+        self.simulated_s += task.setting.seconds
 
 
 class Evaluator:
@@ -34,10 +52,8 @@ class Evaluator:
         Likewise their runs with losses, which their next trials include.
     trials : dict
         The latest trial of each candidate, by its index.
-    runs, reused : int
-        How many runs the trials took, and how many of those came from the store.
-    simulated_s : float
-        The total length of those runs.
+    tally : Tally
+        The runs so far, with those of the evaluators from `under`.
     commands_max : float
         The most commands of a run with a loss.
     deadline_s : float or None
@@ -62,12 +78,11 @@ class Evaluator:
         self.commands_max: float = COMMANDS_MAX
         self.noise: dict[int, Noise] = {}
         self.trials: dict[int, Trial] = {}
-        self.runs = self.reused = 0
-        self.simulated_s = 0.0
+        self.tally = Tally()
         self.deadline_s: float | None = None
         self._finished: dict[tuple[int, float, int], Run] = {}
         self.losses: dict[int, tuple[Run, ...]] = {}
-        self._seen: set[str] = set()
+        self._violations: dict[int, Trial] = {}
         self._unsafe: set[str] = set()
         self._schedules: dict[tuple[int, float, int], Schedule] = {}
 
@@ -75,15 +90,19 @@ class Evaluator:
     def under(self, given: Setting, faults: "str | Schedule") -> "Iterator[Evaluator]":
         """Yield an evaluator for other conditions. The block ends if the budget runs out."""
         other = Evaluator(
-            self.candidates, given, faults, self.survive, self.objective, self.store,
+            list(self.candidates), given, faults, self.survive, self.objective, self.store,
             self.workers, self.report,
         )  # fmt: skip
         other.deadline_s, other.commands_max = self.deadline_s, self.commands_max
+        other.tally = self.tally
         with suppress(TimeoutError):
             yield other
-        self.runs += other.runs
-        self.reused += other.reused
-        self.simulated_s += other.simulated_s
+
+    def adopt_violations(self, other: "Evaluator") -> None:
+        """Take over the violations that `other` found. No further run makes up for them."""
+        self._violations |= {i: t for i, t in other.trials.items() if t.row.valid is False}
+        self._unsafe |= other._unsafe
+        self.trials |= self._violations
 
     def evaluate(self, indices: Sequence[int], effort: Effort, stage: str) -> list[Trial]:
         """Return a trial for each candidate in `indices`, best first. `stage` is for `report`.
@@ -129,8 +148,6 @@ class Evaluator:
         with closing(self._results(tasks)) as results:
             for done, result in enumerate(results, 1):
                 task = tasks[result.index]
-                self.runs += 1
-                self.simulated_s += task.setting.seconds
                 add(result.index, msgspec.structs.replace(result, index=task.index))
                 self.report(stage, done, len(tasks))
 
@@ -139,8 +156,7 @@ class Evaluator:
         keys, missing = list(map(key_of, tasks)), []
         for position, (task, key) in enumerate(zip(tasks, keys, strict=True)):
             if key is not None and (stored := self.store.get(key)) is not None:
-                self.reused += key not in self._seen
-                self._seen.add(key)
+                self.tally.add(task, key, stored=True)
                 yield msgspec.structs.replace(stored, index=position)
             else:
                 missing.append(msgspec.structs.replace(task, index=position))
@@ -151,7 +167,7 @@ class Evaluator:
                 key = keys[result.index]
                 if key is not None and result.valid != "unknown":  # a longer check may decide
                     self.store.put(key, result)
-                    self._seen.add(key)
+                self.tally.add(tasks[result.index], key, stored=False)
                 yield result
 
     def task(self, index: int, given: Setting, seed: int, audited: bool) -> Task:
@@ -170,6 +186,8 @@ class Evaluator:
 
     def _record(self, index: int, effort: Effort) -> None:
         """Make a candidate's trial once all its runs are finished. A violation counts at once."""
+        if index in self._violations:
+            return
         runs = [self._finished.get((index, effort.seconds, seed)) for seed in effort.seeds]
         finished = tuple(one for one in runs if one is not None)
         if len(finished) < len(runs) and all(one.valid is not False for one in finished):
@@ -181,9 +199,11 @@ class Evaluator:
         if noise and row.reason:  # `row_of` takes further runs for the steps of a sweep
             reason = row.reason.replace(" of the sweep:", " of the test with noise:", 1)
             row = msgspec.structs.replace(row, reason=reason)
+        row = self.objective.scored(row)
         misses = self.objective.misses(row, effort.final) if row.valid is not False else ()
         loss = self.objective.loss(row)
-        self.trials[index] = Trial(index, one, effort, row, misses, loss, noise)
+        survives = failures_survived(one.protocol, one.regions, self.given.network)
+        self.trials[index] = Trial(index, one, effort, row, misses, loss, noise, survives=survives)
         if any(map(_is_unsafe, (*finished, *lost, *further))):
             self._unsafe.add(one.family)
         if one.family in self._unsafe:

@@ -33,13 +33,11 @@ LENGTHENINGS_MAX = 3
 
 def confirm(screening: Screening, resume: Callable[[Screening], None] | None = None) -> None:
     """Find a confirmed winner and its runner-up. `resume` screens on as the figures change."""
-    evaluator, full = screening.evaluator, screening.full
-    first = max(full.seeds) + 1
-    fresh = Effort(full.seconds, tuple(range(first, first + max(len(full.seeds), 4))), final=True)
+    evaluator, full, fresh = screening.evaluator, screening.full, screening.fresh
     by_outage = evaluator.objective.metric in DOWNTIMES
     rank = _rank_by_outage(screening) if by_outage and evaluator.survive else {}
     tried: set[int] = set()
-    families: Counter[str] = Counter()
+    groups: Counter[tuple[str, bool]] = Counter()
     misses_left, tries_left = FINALISTS, FOR_RUNNER_UP_MAX
     while True:
         finalists = [t for t in evaluator.trials.values() if t.acceptable and t.effort.final]
@@ -59,23 +57,28 @@ def confirm(screening: Screening, resume: Callable[[Screening], None] | None = N
             trial
             for trial in ranking(evaluator.trials.values())
             if not (trial.index in tried or trial.effort.final)
-            and families[trial.deployment.family] < PER_PROTOCOL_MAX
+            and groups[_group(trial)] < PER_PROTOCOL_MAX
             and (bar == math.inf or (trial.loss < bar and trial.effort.seconds >= full.seconds))
             and (trial.acceptable or (may_miss and trial.shortfall < math.inf))
         ]
         if waiting and (tries_left or not finalists):
             trial = min(waiting, key=lambda trial: rank.get(trial.index, math.inf))
             tried.add(trial.index)
-            families[trial.deployment.family] += 1
+            groups[_group(trial)] += 1
             misses_left -= not trial.acceptable
             tries_left = tries_left - 1 if finalists else FOR_RUNNER_UP_MAX
-            for index in _tested_with_noise(screening, [trial]):
+            for index in tested_with_noise(screening, [trial]):
                 tried.add(index)
                 _admit(screening, index, trial.effort, fresh)
         elif finalists and not evaluator.trials[index := ranking(finalists)[0].index].confirmed:
             Evidence(evaluator, index).confirm(fresh)
         else:
             return
+
+
+def _group(trial: Trial) -> tuple[str, bool]:
+    """Count tries apart for likely misses, so that they cannot crowd out the other candidates."""
+    return trial.deployment.family, trial.deployment.estimated_miss > 0
 
 
 def _admit(screening: Screening, index: int, screened: Effort, fresh: Effort) -> None:
@@ -96,7 +99,7 @@ def _rank_by_outage(screening: Screening) -> dict[int, int]:
     firsts = {trial.deployment.family: trial.index for trial in reversed(ranked)}.values()
     ranked.sort(key=lambda trial: trial.index not in firsts)
     probed = []
-    for index, trial in _tested_with_noise(
+    for index, trial in tested_with_noise(
         screening, ranked[: max(PROBED_MAX, len(firsts))]
     ).items():
         evaluator.evaluate([index], trial.effort, "losses")
@@ -105,7 +108,7 @@ def _rank_by_outage(screening: Screening) -> dict[int, int]:
     return {trial.index: place for place, trial in enumerate(probed)}
 
 
-def _tested_with_noise(screening: Screening, trials: Sequence[Trial]) -> dict[int, Trial]:
+def tested_with_noise(screening: Screening, trials: Sequence[Trial]) -> dict[int, Trial]:
     """Run the trials' candidates with noise, and return the index of the one that stands for each.
 
     That is the candidate itself, unless the noise causes an election and a longer timeout does not.

@@ -1,10 +1,11 @@
 """The metric that a search optimises, and the requirements that a recommendation must meet."""
 
 import math
+import numbers
 import operator
 import re
 import statistics
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from difflib import get_close_matches
 
 import msgspec
@@ -29,6 +30,12 @@ BY_REGION = (*LATENCIES, *DOWNTIMES)
 """The metrics that are also measured for each client region, and after each loss."""
 TOLERANCE = 0.05
 """A median is confirmed once the seeds show that it is not beyond its bound by this share."""
+SCORE = "score"
+"""The name of the metric that a user's function computes."""
+SCORE_PROXIES = ("latency_ms_mean", "write_latency_ms_p99", "read_latency_ms_p99", "latency_ms_p50")
+"""Arithmetic cannot rank placements by a function, so it offers the best by each of these."""
+
+Score = Callable[[Row], float]
 
 
 def value_of(row: Row, name: str) -> float | None:
@@ -79,6 +86,8 @@ def shown(name: str, value: float | None) -> str:
     """Return the value of a metric with its unit."""
     if name == "machines":
         return f"{value:g}"
+    if name == SCORE:
+        return figure(None) if value is None else f"{value:.5g}"
     return f"{figure(value)} {METRICS[name].unit}"
 
 
@@ -175,6 +184,7 @@ class Objective(msgspec.Struct, frozen=True):
     maximize: bool
     requirements: tuple[Requirement, ...]
     tradeoff: str
+    function: Score | None = None
 
     def __str__(self) -> str:
         return f"{'maximize' if self.maximize else 'minimize'} {self.metric}"
@@ -183,6 +193,14 @@ class Objective(msgspec.Struct, frozen=True):
     def metrics(self) -> tuple[str, ...]:
         """The objective's metric, followed by those of the requirements."""
         return tuple(dict.fromkeys((self.metric, *(one.metric for one in self.requirements))))
+
+    @property
+    def subjects(self) -> tuple[str, ...]:
+        """What arithmetic should rank placements by: the objective, and each bounded metric."""
+        own = SCORE_PROXIES if self.function else (self.metric,)
+        if self.function and self.tradeoff == COST:
+            own = *own, COST
+        return tuple(dict.fromkeys((*own, *(one.subject for one in self.requirements))))
 
     @property
     def depends_on_losses(self) -> bool:
@@ -217,13 +235,29 @@ class Objective(msgspec.Struct, frozen=True):
             requirements += [msgspec.structs.replace(one, region=home) for home in own]
         return msgspec.structs.replace(self, requirements=tuple(requirements))
 
+    def scored(self, row: Row) -> Row:
+        """Return the row with the function's value among its figures. Raises BadInput."""
+        if self.function is None or not row.figures.get("commands"):
+            return row
+        score = self.function(msgspec.structs.replace(row, losses=()))
+        if not isinstance(score, numbers.Real) or math.isnan(score):
+            raise BadInput(
+                f"objective: returned {score!r:.60} for {row.protocol}, expected a number"
+            )
+        return msgspec.structs.replace(row, figures=row.figures | {SCORE: float(score)})
+
+    def value(self, row: Row) -> float | None:
+        """Return the objective's metric, or None if it is unknown."""
+        return value_of(row, self.metric)
+
     def loss(self, row: Row, name: str | None = None) -> float:
         """Return a metric, by default the objective's, with a sign that makes lower better."""
         name = name or self.metric
         value = value_of(row, name)
         if value is None:
             return math.inf
-        return -value if higher_is_better(name) else value
+        maximize = self.maximize if name == self.metric else higher_is_better(name)
+        return -value if maximize else value
 
     def misses(self, row: Row, final: bool = False) -> tuple[Miss, ...]:
         """Return what keeps a correct candidate from being recommended.
@@ -240,7 +274,7 @@ class Objective(msgspec.Struct, frozen=True):
         if unknown := [loss.region for loss in row.losses if loss.survived is None]:
             which = " or ".join(unknown)
             found.append(Miss(f"the loss of {which} is not measured, as {TOO_FEW_REQUESTS}", 1.0))
-        if value_of(row, self.metric) is None:
+        if self.function is None and self.value(row) is None:
             found.append(Miss(f"no run measured {self.metric}", math.inf))
         if self.metric not in ("throughput", "commands", "unanswered", "rejected"):
             share = failed / (failed + commands)
@@ -256,8 +290,8 @@ class Objective(msgspec.Struct, frozen=True):
 
 
 def objective(
-    minimize: str | None,
-    maximize: str | None,
+    minimize: str | Score | None,
+    maximize: str | Score | None,
     require: str | Iterable[str],
     tradeoff: str | None,
     priced: bool = False,
@@ -268,10 +302,9 @@ def objective(
             f"minimize {minimize} and maximize {maximize}: expected one objective; make the other "
             "a requirement"
         )
-    name = _known(
-        "latency_ms_p99" if minimize is None and maximize is None else minimize or maximize
-    )
-    if higher_is_better(name) != (maximize is not None):
+    wanted = "latency_ms_p99" if minimize is None and maximize is None else minimize or maximize
+    name, function = (SCORE, wanted) if callable(wanted) else (_known(wanted), None)
+    if function is None and higher_is_better(name) != (maximize is not None):
         given, other = ("minimize", "maximize") if maximize is None else ("maximize", "minimize")
         raise BadInput(f"{given} {name}: would find the worst candidate, expected {other} {name}")
     if tradeoff is None:
@@ -280,7 +313,9 @@ def objective(
     if _known(tradeoff) == name:
         raise BadInput(f"tradeoff {tradeoff}: is the objective, expected another metric")
     texts = [require] if isinstance(require, str) else require
-    return Objective(name, maximize is not None, tuple(map(_requirement, texts)), tradeoff)
+    return Objective(
+        name, maximize is not None, tuple(map(_requirement, texts)), tradeoff, function
+    )
 
 
 def _known(name: str | None) -> str:

@@ -11,6 +11,7 @@ import msgspec
 from concur._internal.text import shell_command
 from concur.comparison.faults import shared_schedule
 from concur.comparison.setting import Setting
+from concur.comparison.situation import Inputs
 from concur.errors import BadInput, InputWarning
 from concur.parts.profile import Profile
 from concur.search.evaluator import Evaluator
@@ -43,16 +44,21 @@ def parameter_text(value: object) -> str:
     return value if isinstance(value, str) else msgspec.json.encode(value).decode()
 
 
-def compare_command(trial: Trial, evaluator: Evaluator, conditions: Mapping[str, Any]) -> str:
-    """Return the command for a finalist; `conditions` are the arguments of `fit`.
+def compare_command(trial: Trial, evaluator: Evaluator, asked: Inputs) -> str:
+    """Return the command for a finalist.
 
     An argument that is a Python object, such as a data frame, appears as `WORKLOAD_FILE` or alike.
     """
     one, given, seeds = trial.deployment, evaluator.given, trial.effort.seeds
-    options: dict[str, Any] = {"network": _network(conditions["network"], given)}
-    options |= {name: conditions[name] for name in PASSED_ON}
+    situation, timing = asked.situation, asked.timing
+    options: dict[str, Any] = {"network": _network(situation.network, given)}
+    options |= {name: getattr(situation, name) for name in PASSED_ON}
+    if isinstance(situation.clients, Mapping):
+        options |= {"clients": given.clients, "client_regions": given.client_regions}
+    elif not isinstance(situation.client_regions, Sequence | None):
+        options["client_regions"] = given.client_regions
     if isinstance(given.workload, Recorded):
-        options |= {"seconds": conditions["seconds"], "warmup": conditions["warmup_s"]}
+        options |= {"seconds": timing.seconds, "warmup": timing.warmup_s}
     else:
         options |= {"seconds": trial.effort.seconds, "warmup": given.warmup_s}
     options |= {"seeds": f"{seeds[0]}:{seeds[-1] + 1}", "replicas": len(one.regions)}
@@ -72,7 +78,7 @@ def compare_command(trial: Trial, evaluator: Evaluator, conditions: Mapping[str,
     for name, value in options.items():
         if value is not None:
             words += [f"--{name.replace('_', '-')}", _word(name, value)]
-    return shell_command(*words, *(["--gateway"] if conditions["gateway"] else []))
+    return shell_command(*words, *(["--gateway"] if situation.gateway else []))
 
 
 def _word(name: str, value: Any) -> str:

@@ -1,21 +1,23 @@
 """The trials of a search, their ranking and Pareto front, and conversions to tables and JSON."""
 
 import math
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any
 
 import msgspec
 
 import concur
-from concur.comparison.results import ROW_METRICS, Row
+from concur.comparison.results import DIFFERENCE_MIN, ROW_METRICS, Row
 from concur.comparison.setting import Setting
 from concur.search.failures import Noise
-from concur.search.objective import BY_REGION, NAMES, Miss, Objective, measured, value_of
+from concur.search.objective import BY_REGION, NAMES, SCORE, Miss, Objective, measured, value_of
 from concur.search.space import Deployment
+from concur.simulate.named_metrics import COST
 
 SURVIVE = "survive"
 TIE = 0.01
-"""Finalists within this share of the best are tied, and the one with fewer machines wins."""
+"""Finalists within this share of the best are tied."""
 
 
 class Effort(msgspec.Struct, frozen=True):
@@ -55,6 +57,8 @@ class Trial(msgspec.Struct, frozen=True):
         Why a requirement, or "survive", could not be confirmed. None if the search did not try.
     leaders : tuple of Row
         For the confirmed profile of a product, the metrics with the leader in each region.
+    survives : tuple of int
+        A rank by the failures that its quorums tolerate. Higher is better.
     """
 
     index: int
@@ -66,6 +70,7 @@ class Trial(msgspec.Struct, frozen=True):
     noise: Noise | None = None
     doubts: dict[str, str] | None = None
     leaders: tuple[Row, ...] = ()
+    survives: tuple[int, ...] = ()
 
     def __getattr__(self, name: str) -> float | None:
         if name not in NAMES:
@@ -167,6 +172,9 @@ def latency_by_region(row: Row) -> dict[str, dict[str, Any]]:
     return found
 
 
+Filter = Callable[[list[Trial]], list[Trial]]
+
+
 def ranking(trials: Iterable[Trial]) -> tuple[Trial, ...]:
     """Sort trials, best first."""
     ranked = sorted(trials, key=lambda trial: trial.order)
@@ -177,7 +185,48 @@ def ranking(trials: Iterable[Trial]) -> tuple[Trial, ...]:
         and trial.order[:-4] == ranked[0].order[:-4]  # all that outranks the objective
         and trial.loss - ranked[0].loss <= TIE * abs(ranked[0].loss)
     ]
-    return (*sorted(tied, key=lambda trial: trial.row.machines), *ranked[len(tied) :])
+    return (*_break_ties(tied, *TIE_BREAKS.values()), *ranked[len(tied) :])
+
+
+def _break_ties(trials: list[Trial], *filters: Filter) -> list[Trial]:
+    """Order the trials by the first filter, and those that it keeps together by the others."""
+    ordered = []
+    while trials and filters:
+        kept = filters[0](trials)
+        ordered += _break_ties(kept, *filters[1:])
+        taken = set(map(id, kept))
+        trials = [trial for trial in trials if id(trial) not in taken]
+    return ordered + trials
+
+
+def _most_resilient(trials: list[Trial]) -> list[Trial]:
+    most = max(trial.survives for trial in trials)
+    return [trial for trial in trials if trial.survives == most]
+
+
+def _lowest(metric: str, trials: list[Trial]) -> list[Trial]:
+    """Return the trials whose `metric` is too close to the lowest to rank; all if it is unknown."""
+    values = [value_of(trial.row, metric) or math.inf for trial in trials]
+    limit = (1 + DIFFERENCE_MIN) * min(values)
+    return [trial for trial, value in zip(trials, values, strict=True) if value <= limit]
+
+
+TIE_BREAKS: dict[str, Filter] = {
+    "it survives fewer failures": _most_resilient,
+    "its writes are slower": partial(_lowest, "write_latency_ms_p50"),
+    "it costs more": partial(_lowest, COST),
+    "it needs more machines": partial(_lowest, "machines"),
+}
+"""Filters that apply in this order, each under the reason why it drops a trial."""
+
+
+def tie_reason(best: Trial, other: Trial) -> str:
+    """Return why `other` lost a tie with `best`, as in "its writes are slower"; else ""."""
+    if abs(other.loss - best.loss) <= TIE * abs(best.loss):
+        for reason, keep in TIE_BREAKS.items():
+            if len(kept := keep([best, other])) == 1:
+                return reason if kept[0] is best else ""
+    return ""
 
 
 class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -207,6 +256,10 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
         was given costs, or the protocol can only be simulated.
     default_costs : bool
         Whether the search was given no costs.
+    provisional : bool
+        Whether the search was `quick`. Its figures are then from one seed, and confirm nothing.
+    impossible : str or None
+        Why no deployment can meet the requirements, if none was found and arithmetic proves it.
     """
 
     objective: Objective
@@ -226,6 +279,8 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     gateway: Trial | None = None
     server: Trial | None = None
     default_costs: bool = False
+    provisional: bool = False
+    impossible: str | None = None
 
     @property
     def best(self) -> Trial | None:
@@ -243,7 +298,8 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
         names = [*map(str, self.objective.requirements), *[SURVIVE] * bool(self.survive)]
         doubts = best.doubts
         if doubts is None:
-            doubts = dict.fromkeys(names, "the search ended early")
+            why = "only one seed ran" if self.provisional else "the search ended early"
+            doubts = dict.fromkeys(names, why)
         return {n: f"not confirmed: {doubts[n]}" if n in doubts else "met" for n in names}
 
     @property
@@ -279,6 +335,8 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
             for name in ROW_METRICS:
                 value = value_of(trial.row, name)
                 record[name] = None if value is None else float(value)
+            if self.objective.function:
+                record[SCORE] = self.objective.value(trial.row)
             records.append(record)
         columns = {name: [record[name] for record in records] for name in next(iter(records), ())}
         for name in sorted({name for t in self.trials for name in t.deployment.parameters}):
@@ -303,6 +361,8 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
             "pareto": [trial.as_json() for trial in self.pareto],
             "evaluated": len(self.trials),
             "complete": self.complete,
+            "provisional": self.provisional,
+            "impossible": self.impossible,
             "candidates": self.candidates,
             "finalists": [trial.as_json() for trial in self.trials if trial.effort.final],
             "violations": [trial.as_json() for trial in self.violations],

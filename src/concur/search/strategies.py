@@ -18,7 +18,7 @@ from concur.comparison.phases import LATENCIES
 from concur.errors import BadInput
 from concur.search.evaluator import Evaluator
 from concur.search.objective import Objective
-from concur.search.results import Effort, Trial
+from concur.search.results import TIE, Effort, Trial
 from concur.workloads import Recorded
 
 FINALISTS = 3
@@ -37,6 +37,12 @@ class Screening(msgspec.Struct, frozen=True):
     full: Effort
     seconds_min: float
     trials: int
+
+    @property
+    def fresh(self) -> Effort:
+        """The effort for finalists: the seeds after those of screening, at least four."""
+        first, count = max(self.full.seeds) + 1, max(len(self.full.seeds), 4)
+        return Effort(self.full.seconds, tuple(range(first, first + count)), final=True)
 
     @property
     def everything(self) -> range:
@@ -91,7 +97,9 @@ def ordered(screening: Screening) -> None:
     for step in itertools.count():
         measured = [t for t in trials.values() if t.acceptable and t.effort.seconds >= long.seconds]
         leaders = sorted(measured, key=lambda trial: (trial.loss, trial.index))[:2]
-        cutoff = leaders[1].loss if len(leaders) > 1 else math.inf
+        cutoff = math.inf
+        if len(leaders) > 1:  # a candidate that ties with the best may win, too
+            cutoff = max(leaders[1].loss, (1 + TIE) * leaders[0].loss)
         bounds = sorted(_lower_bounds(screening, leaders))
         batch = [index for bound, index in bounds if bound < cutoff][: 2 + step // 2]
         if not batch:

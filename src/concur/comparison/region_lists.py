@@ -1,0 +1,77 @@
+"""Turn lists, counts and weights by region into one name for each server or client."""
+
+import math
+import warnings
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import cast
+
+from concur.comparison.situation import Places
+from concur.errors import BadInput, InputWarning, between, whole
+
+WEIGHT_MAX = 1e18
+ROUNDING_MAX = 0.05
+"""A region's share of the clients may differ from its weight by this fraction without a warning."""
+
+
+def names_of(places: Places | None) -> list[str]:
+    """Return the names in `places`, without regard to their numbers. Raises BadInput."""
+    if places is None:
+        return []
+    if isinstance(places, str):
+        return [name.strip() for name in places.split(",")]
+    names = list(places) if isinstance(places, Iterable) else [places]
+    if not all(isinstance(name, str) for name in names):
+        raise BadInput(
+            f"regions: {places!r:.60}, expected the names of regions, or a dict with a number for "
+            "each name"
+        )
+    return sorted(names) if isinstance(places, set | frozenset) else names
+
+
+def by_count(what: str, places: Places | None, most: int) -> list[str]:
+    """Return the names in `places`, each as often as a dict says. Raises BadInput."""
+    names = names_of(places)
+    if not isinstance(places, Mapping) or not names:
+        return names
+    for name, count in places.items():
+        whole(f"{what} in {name!r:.40}", cast("int", count), 0, most)
+    total = int(sum(places.values()))
+    whole(f"{what} in all regions", total, 1, most)
+    return [name for turn in range(total) for name in names if turn < places[name]]
+
+
+def by_weight(weights: Mapping[str, float], clients: int) -> list[str]:
+    """Return the region of each client, in proportion to `weights` (the Sainte-Laguë method).
+
+    Every prefix is in proportion too, which a sweep needs when it changes the number of clients.
+    Raises BadInput if a region with a weight would get no client.
+    """
+    for name in names_of(weights):
+        between(f"weight of the clients in {name!r:.40}", weights[name], 0.0, WEIGHT_MAX)
+    if not (total := sum(weights.values())):
+        raise BadInput("client regions: no weight is above 0, expected at least one")
+    shares = {name: weight / total for name, weight in weights.items() if weight}
+    regions, counts = [], Counter[str]()
+    for _ in range(clients):
+        regions.append(max(shares, key=lambda name: shares[name] / (2 * counts[name] + 1)))
+        counts[regions[-1]] += 1
+    _check_rounding(shares, counts)
+    return regions
+
+
+def _check_rounding(shares: Mapping[str, float], counts: Counter[str]) -> None:
+    clients, smallest = counts.total(), min(shares.values())
+    if empty := [name for name in shares if not counts[name]]:
+        raise BadInput(
+            f"client regions: {empty[0]!r:.40} would get none of {clients} clients, expected a "
+            f"higher weight, or clients={math.ceil(1 / smallest)}"
+        )
+    errors = {name: abs(counts[name] / clients / share - 1) for name, share in shares.items()}
+    worst = max(errors, key=errors.__getitem__)
+    if errors[worst] > ROUNDING_MAX:
+        message = (
+            f"client regions: {worst!r:.40} gets {counts[worst]} of {clients} clients for a weight "
+            f"of {shares[worst]:.1%}; more clients would come closer"
+        )
+        warnings.warn(message, InputWarning, stacklevel=2)

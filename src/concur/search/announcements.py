@@ -1,0 +1,39 @@
+"""Describe the answers that a search has before the confirmed one, each in one line."""
+
+from collections import Counter
+
+from concur._internal.plural import counted, listed
+from concur.comparison.formatting import figure
+from concur.comparison.losses import worst_loss
+from concur.comparison.phases import LATENCIES
+from concur.search.objective import Objective, shown
+from concur.search.results import Trial
+from concur.search.space import Deployment
+
+
+def estimate_line(one: Deployment, goal: Objective) -> str:
+    """Describe the best candidate by round-trip arithmetic."""
+    metric = goal.metric if goal.metric in LATENCIES else "latency_ms_mean"
+    text = f"Estimate, by arithmetic: {_where(one)}; {metric} about {figure(one.estimate_ms)} ms"
+    if one.estimated_miss:
+        text += "; it is not expected to meet the requirements"
+    if metric != goal.metric:
+        text += f"; this does not yet consider {goal.metric}"
+    return f"{text}."
+
+
+def provisional_line(trial: Trial | None, goal: Objective) -> str:
+    """Describe the provisional answer."""
+    if trial is None:
+        return "Provisional: none of the first candidates is acceptable; the search goes on."
+    value = shown(goal.metric, goal.value(trial.row))
+    text = f"Provisional, from one seed: {_where(trial.deployment)}; {goal.metric} {value}"
+    if (worst := worst_loss(trial.row.losses)) and worst.outage_s:
+        text += f"; down {figure(worst.outage_s)} s after the loss of {worst.region}"
+    return f"{text}."
+
+
+def _where(one: Deployment) -> str:
+    counts = Counter(one.regions).items()
+    sites = listed([f"{site} ({n})" if n > 1 else site for site, n in counts])
+    return f"{one.protocol.label} on {counted(len(one.regions), 'replica')} in {sites}"

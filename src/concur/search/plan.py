@@ -1,0 +1,179 @@
+"""Plan a search: check its inputs, list its candidates, and choose the length of its runs."""
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+
+import msgspec
+
+from concur.comparison.candidates import Named
+from concur.comparison.faults import withheld
+from concur.comparison.setting import Setting, setting_and_notes
+from concur.comparison.situation import Inputs
+from concur.errors import BadInput
+from concur.faults.schedule import Schedule
+from concur.search.gateway import check_gateway
+from concur.search.objective import DOWNTIMES, Objective
+from concur.search.space import Deployment, Limits, deployments
+from concur.search.strategies import Screening, strategy_named
+from concur.search_hints import two_digits
+from concur.simulate.network_files.sites import ZONE_RTT_MS_MAX
+from concur.workloads import Recorded
+
+COMMANDS = 10_000
+ROUND_TRIPS = 20
+"""Without faults, a run lasts for this many commands of the fastest candidate, or round trips."""
+SECONDS_MIN = 0.1
+"""The shortest run that `compare` accepts, and can therefore reproduce."""
+WARMUP_SHARE = 0.3
+"""Such runs are short, and some protocols first adapt to the network."""
+SHORTEST_COMMANDS = 150
+SHORTEST_ROUND_TRIPS = 4
+SHORTEST_WITH_FAULTS_S = 8.0
+COMMANDS_PER_S_MAX = 200_000.0
+"""About what a simulated server can do, if round trips do not limit a closed loop."""
+
+
+class Method(msgspec.Struct, frozen=True):
+    """How much effort to spend, and on what. `ProtocolSearch` documents the fields."""
+
+    strategy: str
+    trials: int
+    seeds: tuple[int, ...]
+    budget_s: float | None
+    quick: bool
+
+
+class Plan(msgspec.Struct, frozen=True, kw_only=True):
+    """A search that has not yet run."""
+
+    protocols: "Named | Sequence[Named] | None"
+    asked: Inputs
+    given: Setting
+    goal: Objective
+    limits: Limits
+    method: Method
+    screen: Callable[[Screening], None]
+    candidates: tuple[Deployment, ...]
+    skipped: dict[str, str]
+    notes: tuple[str, ...]
+    seconds_min: float
+    """The length of the shortest useful run."""
+    started_s: float
+    """The value of `time.monotonic` from which the budget counts."""
+
+
+def planned(
+    protocols: "Named | Sequence[Named] | None",
+    asked: Inputs,
+    goal: Objective,
+    limits: Limits,
+    method: Method,
+) -> Plan:
+    """Return the plan of a search. Nothing is simulated. Raises BadInput."""
+    started_s = time.monotonic()
+    screen = strategy_named(method.strategy, goal, asked.has_faults)
+    given, notes = _checked_setting(asked)
+    goal = goal.located(given)
+    limits = msgspec.structs.replace(limits, metrics=goal.subjects, bounds=goal.requirements)
+    candidates, skipped = deployments(protocols, given, limits)
+    is_timed = asked.timing.seconds is not None or asked.timing.warmup_s is not None
+    if not (is_timed or asked.has_faults or isinstance(given.workload, Recorded)):
+        given = _long_enough(given, candidates)
+    notes += [
+        f"Left out {name}: {why}."
+        for name, why in skipped.items()
+        if protocols is not None or name.startswith("some settings")
+    ]
+    notes += _notes(goal, given, candidates, asked.faults, asked.has_faults or limits.survive != 0)
+    notes += _note_close_regions(given) if limits.survive == "region" else []
+    return Plan(
+        protocols=protocols,
+        asked=asked,
+        given=given,
+        goal=goal,
+        limits=limits,
+        method=method,
+        screen=screen,
+        candidates=tuple(candidates),
+        skipped=skipped,
+        notes=tuple(dict.fromkeys(notes)),
+        seconds_min=_shortest_s(given, candidates, asked.faults, asked.has_faults),
+        started_s=started_s,
+    )
+
+
+def _checked_setting(asked: Inputs) -> tuple[Setting, list[str]]:
+    if isinstance(asked.layout.replica_regions, Mapping):
+        raise BadInput(
+            "replica_regions: a search chooses the number in each region, expected a list of the "
+            "allowed regions; compare and estimate take counts"
+        )
+    given, notes = setting_and_notes(asked)
+    if asked.situation.gateway:
+        check_gateway(given)
+    given.check_prices()
+    return given, notes
+
+
+def _note_close_regions(given: Setting) -> list[str]:
+    nearest_ms = min(given.network.round_trips_ms(), default=ZONE_RTT_MS_MAX)
+    if nearest_ms >= ZONE_RTT_MS_MAX:
+        return []
+    return [
+        f"Sites {nearest_ms:g} ms apart count as separate regions. If they are zones that "
+        "can fail together, group them, as in rtt.csv:zones=us-east-1+us-west-2."
+    ]
+
+
+def _long_enough(given: Setting, candidates: Sequence[Deployment]) -> Setting:
+    """Return the setting with the default length of a run without faults."""
+    fastest = min(max(one.commands_per_s for one in candidates), COMMANDS_PER_S_MAX)
+    needed_s = max(COMMANDS / fastest, ROUND_TRIPS * given.round_trip_max_s())
+    seconds = min(two_digits(max(needed_s, SECONDS_MIN)), given.seconds)
+    return msgspec.structs.replace(
+        given, seconds=seconds, warmup_s=two_digits(WARMUP_SHARE * seconds)
+    )
+
+
+def _shortest_s(
+    given: Setting, candidates: Sequence[Deployment], spec: "str | Schedule", faults: bool
+) -> float:
+    """Return the length of the shortest useful run. A schedule with fixed times is not cut."""
+    if faults and (not isinstance(spec, str) or spec.startswith("@") or spec.endswith(".json")):
+        return given.seconds
+    typical = min(candidates[len(candidates) // 2].commands_per_s, COMMANDS_PER_S_MAX)
+    least_s = max(SHORTEST_COMMANDS / typical, SHORTEST_ROUND_TRIPS * given.round_trip_max_s())
+    return min(max(least_s, SHORTEST_WITH_FAULTS_S * faults), given.seconds)
+
+
+def _notes(
+    goal: Objective,
+    given: Setting,
+    candidates: Sequence[Deployment],
+    spec: "str | Schedule",
+    faults: bool,
+) -> list[str]:
+    """Return warnings about conditions under which the objective says little."""
+    notes = []
+    if goal.metric in DOWNTIMES and not faults:
+        notes.append("Without faults nothing is ever unavailable; add --survive 1 or --faults.")
+    if given.spares:
+        notes.append("Spares take part in the runs, but are not in the recommendation.")
+    leaderless = {one.protocol.label for one in candidates if not one.protocol.tags.leader}
+    if given.leader is not None and leaderless:
+        names = ", ".join(sorted(leaderless))
+        notes.append(f"Without a leader ({names}), --leader only puts a replica in {given.leader}.")
+    if goal.metric == "throughput" and given.workload.open_loop:
+        notes.append("In an open loop, every candidate that keeps up has the same throughput.")
+    elif (
+        "latency" in goal.metric and not given.workload.open_loop and len(given.network.regions) > 1
+    ):
+        notes.append(
+            "In a closed loop, clients near the replicas send more requests and so count for more. "
+            "For equal weights offer a fixed load, as in ycsb-b:rate_total=200."
+        )
+    for replicas in sorted({len(one.regions) for one in candidates}):
+        rivals = dict.fromkeys(one.protocol for one in candidates if len(one.regions) == replicas)
+        left_out = withheld(spec, list(rivals), **given.sizes(replicas))
+        notes += [f"Not injected: {line}" for line in left_out]
+    return notes

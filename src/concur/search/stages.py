@@ -1,0 +1,137 @@
+"""Run a planned search in three stages: an estimate, a provisional answer, and a confirmed one."""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from concur.backends import Workers
+from concur.search.announcements import estimate_line, provisional_line
+from concur.search.evaluator import Evaluator
+from concur.search.evidence import commands_max
+from concur.search.finalists import confirm
+from concur.search.gateway import through_gateway
+from concur.search.headroom import on_server, with_server_costs
+from concur.search.plan import Plan
+from concur.search.provisional import by_promise, provisional
+from concur.search.reproduction import compare_command
+from concur.search.results import Effort, SearchResult, SearchStopped, Trial, ranking
+from concur.search.store import RunStore
+from concur.search.strategies import Screening, ordered
+
+SCREENING_SHARE = 0.7
+"""The part of a time budget after which screening ends, so that finalists can be confirmed."""
+
+Progress = Callable[[str, int, int, Trial | None], None]
+Announce = Callable[[str], None]
+
+
+class Stages:
+    """One execution of a plan.
+
+    The provisional stage has its own evaluator, so that its few runs do not steer the full search.
+    """
+
+    def __init__(
+        self, plan: Plan, store: RunStore, pool: Workers, progress: Progress | None
+    ) -> None:
+        self.plan, self.progress = plan, progress
+        self.evaluator = Evaluator(
+            list(plan.candidates), plan.given, plan.asked.faults, plan.limits.survive, plan.goal,
+            store, pool, self._report,
+        )  # fmt: skip
+        self.evaluator.commands_max = commands_max(plan.goal, plan.method.budget_s)
+        self._provisional: dict[int, Trial] = {}
+
+    def run(self, announce: Announce | None) -> SearchResult:
+        """Return the result. Raises `SearchStopped` on Ctrl-C."""
+        plan = self.plan
+        try:
+            if announce is not None:
+                announce(estimate_line(plan.candidates[by_promise(plan.candidates)[0]], plan.goal))
+            if plan.method.quick:
+                return self._quick()
+            if announce is not None:
+                self._announce_provisional(announce)
+            return self._confirmed()
+        except KeyboardInterrupt:
+            raise SearchStopped(self._result(complete=False)) from None
+
+    def _quick(self) -> SearchResult:
+        return self._result(self._within_budget(provisional, 1.0))
+
+    def _announce_provisional(self, announce: Announce) -> None:
+        evaluator = self.evaluator
+        self._set_deadline(SCREENING_SHARE)
+        with evaluator.under(evaluator.given, evaluator.faults) as early:
+            self._provisional = early.trials
+            announce(provisional_line(provisional(self._screening(early)), self.plan.goal))
+        evaluator.adopt_violations(early)
+
+    def _confirmed(self) -> SearchResult:
+        screen = self.plan.screen
+        screened = self._within_budget(screen, SCREENING_SHARE)
+        resume = screen if screened and screen is ordered else None
+        confirmed = self._within_budget(lambda screening: confirm(screening, resume), 1.0)
+        found = self._result(screened and confirmed)
+        if found.best is None:
+            return found
+        self.evaluator.candidates[found.best.index] = found.best.deployment
+        server, gateway = self._on_server(found.best), through_gateway(self.evaluator, found.best)
+        return replace(self._result(found.complete), server=server, gateway=gateway)
+
+    def _on_server(self, best: Trial) -> Trial | None:
+        plan, situation = self.plan, self.plan.asked.situation
+        if situation.costs is not None:
+            return None
+        real = with_server_costs(plan.given, own_disk=situation.disk_sync_ms is not None)
+        return on_server(self.evaluator, best, real, max(4 * plan.seconds_min, 1.0))
+
+    def _within_budget(self, step: Callable[[Screening], object], share: float) -> bool:
+        """Run `step` until that share of the budget is spent, and return whether it finished."""
+        self._set_deadline(share)
+        with suppress(TimeoutError):
+            step(self._screening(self.evaluator))
+            return True
+        return False
+
+    def _set_deadline(self, share: float) -> None:
+        if (budget_s := self.plan.method.budget_s) is not None:
+            self.evaluator.deadline_s = self.plan.started_s + share * budget_s
+
+    def _screening(self, evaluator: Evaluator) -> Screening:
+        plan = self.plan
+        full = Effort(plan.given.seconds, plan.method.seeds)
+        return Screening(evaluator, full, plan.seconds_min, plan.method.trials)
+
+    def _trials_so_far(self) -> list[Trial]:
+        """Return the trials of the full search, or the provisional ones until it has any."""
+        return list((self.evaluator.trials or self._provisional).values())
+
+    def _report(self, stage: str, done: int, total: int) -> None:
+        if self.progress is not None:
+            best = min(self._trials_so_far(), key=lambda trial: trial.order, default=None)
+            self.progress(stage, done, total, best if best and best.acceptable else None)
+
+    def _result(self, complete: bool) -> SearchResult:
+        plan, evaluator = self.plan, self.evaluator
+        found = SearchResult(
+            objective=plan.goal,
+            setting=plan.given,
+            faults=plan.asked.faults_label,
+            survive=plan.limits.survive,
+            strategy=plan.method.strategy,
+            trials=ranking(self._trials_so_far()),
+            candidates=len(plan.candidates),
+            complete=complete,
+            skipped=plan.skipped,
+            notes=plan.notes,
+            runs=evaluator.tally.runs,
+            reused=evaluator.tally.reused,
+            simulated_s=evaluator.tally.simulated_s,
+            default_costs=plan.asked.situation.costs is None,
+            provisional=plan.method.quick,
+        )
+        if found.best is not None and found.best.effort.final:
+            return replace(found, command=compare_command(found.best, evaluator, plan.asked))
+        return found

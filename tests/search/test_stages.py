@@ -1,0 +1,80 @@
+"""The estimate, the provisional answer, ties, and a function as the objective."""
+
+import pytest
+from msgspec.structs import replace
+
+from concur import BadInput
+from concur.search.results import ranking, tie_reason
+from tests.search.helpers import Forgetful, fit
+
+
+def test_the_estimate_precedes_every_run_and_the_early_answers_change_no_result():
+    events = []
+    found = fit(conditions={"announce": events.append, "progress": lambda *_: events.append("")})
+    estimate, provisional = filter(None, events)
+    assert events[0] == estimate
+    assert estimate.startswith("Estimate")
+    assert provisional.startswith("Provisional")
+    assert events.index(provisional) <= 12 < len(events)
+    assert found.results_ == fit().results_
+
+
+def test_a_quick_search_takes_about_ten_runs_and_calls_no_bound_met():
+    found = fit(quick=True, survive="region", require="latency_ms_p50<1000").result_
+    assert found.provisional
+    assert found.runs <= 13
+    assert [len(loss.runs) for loss in found.best.row.losses] == [1, 1, 1]
+    assert [v.split(":")[0] for v in found.verdicts.values()] == ["not confirmed"] * 2
+
+
+def test_a_quick_search_recommends_nothing_that_misses_a_bound():
+    assert fit(quick=True, require="latency_ms_p99<1").best_ is None
+
+
+def test_a_quick_search_takes_no_strategy():
+    with pytest.raises(BadInput, match="omit one of them"):
+        fit(quick=True, strategy="grid")
+
+
+def test_a_violation_in_the_provisional_stage_stays_in_the_result():
+    options = {"strategy": "random", "trials": 1, "minimize": "machines"}
+    assert not fit([Forgetful, "raft", "zab"], **options).result_.violations
+    found = fit([Forgetful, "raft", "zab"], {"announce": str}, **options)
+    assert {trial.row.protocol for trial in found.result_.violations} == {"forgetful"}
+
+
+@pytest.mark.parametrize(("direction", "home"), [("minimize", "tokyo"), ("maximize", "ireland")])
+def test_a_function_decides_the_winner(direction, home):
+    def score(row):
+        return row.latency_ms_by_region["tokyo"]["p50"] - 1000
+
+    search = fit(["raft:reads=lease"], placements=None, **{direction: score})
+    assert search.best_.row.leader_region == home
+    assert search.best_score_ == score(search.best_.row) == search.results_["score"][0] < 0
+    assert "score -" in search.recommendation()
+
+
+def test_a_function_must_return_a_number():
+    with pytest.raises(BadInput, match="returned 'fast' for raft, expected a number"):
+        fit(["raft"], minimize=lambda row: "fast")
+
+
+def test_ties_go_by_failures_survived_then_write_latency_then_cost():
+    model = fit(["raft"], quick=True).best_
+
+    def trial(loss, survives, write_ms, cost):
+        figures = model.row.figures | {"write_latency_ms_p50": write_ms, "cost_per_month": cost}
+        row = replace(model.row, figures=figures)
+        return replace(model, loss=loss, survives=(survives,), row=row)
+
+    best, *others = expected = (
+        trial(100.9, 2, 101, 50),
+        trial(100.5, 2, 100, 90),
+        trial(100.2, 2, 160, 10),
+        trial(100.0, 1, 10, 10),
+        trial(102.0, 3, 10, 10),
+    )
+    assert ranking(reversed(expected)) == expected
+    assert [tie_reason(best, other) for other in others] == [
+        "it costs more", "its writes are slower", "it survives fewer failures", "",
+    ]  # fmt: skip
