@@ -1,9 +1,10 @@
 """The CPU time of the README's search and of the demo's comparison, beside another checkout.
 
-    python -m benchmarks.simulator.advice --beside ../concur-0.3
+    python -m benchmarks.simulator.advice --beside ../concur-0.4
 
 The other checkout must be built like this one, for instance by `make env-dev`. The rounds are
-interleaved, and each command runs in one process.
+interleaved, and each command runs in one process. The search's estimate and provisional answer are
+timed when their lines appear, and compared with the other checkout's whole search.
 """
 
 import os
@@ -13,6 +14,8 @@ import sys
 from pathlib import Path
 from statistics import median
 
+import psutil
+
 from benchmarks.common import Parser, print_calibration, used_cpu_s
 
 COMMANDS = {
@@ -20,16 +23,32 @@ COMMANDS = {
     "compare": "raft multi-paxos epaxos craq abd unreplicated --network wan-5 "
     "--workload ycsb-a:rate_total=60 --faults leader-crash --seconds 12 --seeds 0:4",
 }
+STAGES = ("Estimate", "Provisional")
+END = "end"
 
 
-def concur(checkout: Path, line: str) -> tuple[float, str]:
-    """Run a command from the sources in `checkout`, and return its CPU seconds and its output."""
-    before_s = used_cpu_s(resource.RUSAGE_CHILDREN)
-    done = subprocess.run(
-        [sys.executable, "-m", "concur", *line.split()], check=True, capture_output=True, text=True,
+def start(checkout: Path, line: str) -> subprocess.Popen[str]:
+    """Start a command from the sources in `checkout`, with all its output on one pipe."""
+    return subprocess.Popen(
+        [sys.executable, "-m", "concur", *line.split()],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
         env=os.environ | {"PYTHONPATH": str(checkout / "src")},
-    )  # fmt: skip
-    return used_cpu_s(resource.RUSAGE_CHILDREN) - before_s, done.stdout
+    )
+
+
+def cpu_s(checkout: Path, line: str) -> dict[str, float]:
+    """Return the CPU seconds that a command has used at each of its stages, and at its end."""
+    before_s, found = used_cpu_s(resource.RUSAGE_CHILDREN), {}
+    with start(checkout, line) as process:
+        for text in process.stdout or ():
+            for stage in STAGES:
+                if text.startswith(f"concur: {stage}"):
+                    found[stage.lower()] = sum(psutil.Process(process.pid).cpu_times()[:2])
+    if process.returncode:
+        raise SystemExit(f"error: concur {line} exited with {process.returncode} in {checkout}")
+    return found | {END: used_cpu_s(resource.RUSAGE_CHILDREN) - before_s}
 
 
 def main() -> None:
@@ -40,17 +59,19 @@ def main() -> None:
     checkouts = [Path(__file__).parents[2], *filter(None, [args.beside])]
     if not all((one / "src" / "concur").is_dir() for one in checkouts):
         parser.error(f"{args.beside} has no src/concur")
-    if len({"(compiled)" in concur(one, "--version")[1] for one in checkouts}) > 1:
+    if len({"(compiled)" in start(one, "--version").communicate()[0] for one in checkouts}) > 1:
         parser.error("only one of the checkouts is compiled")
     print_calibration()
     for name, options in COMMANDS.items():
         line = f"{name} {options} --jobs 1"
-        rounds = [[concur(one, line)[0] for one in checkouts] for _ in range(args.rounds)]
-        text = " against ".join(f"{median(each):.1f} CPU-s" for each in zip(*rounds, strict=True))
-        if args.beside:
-            ratios = sorted(ours / theirs for ours, theirs in rounds)
-            text += f"; ratio {median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
-        print(f"{name}: {text}", flush=True)
+        rounds = [[cpu_s(one, line) for one in checkouts] for _ in range(args.rounds)]
+        for stage in rounds[0][0]:
+            text = f"{median(each[0][stage] for each in rounds):.1f} CPU-s"
+            if args.beside:
+                ratios = sorted(ours[stage] / theirs[END] for ours, theirs in rounds)
+                text += f" against {median(theirs[END] for _, theirs in rounds):.1f}"
+                text += f"; ratio {median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
+            print(f"{name}, {stage}: {text}", flush=True)
 
 
 if __name__ == "__main__":
