@@ -2,6 +2,7 @@
 
 from concur import aio as aio
 from concur._codec.codec import Undecodable as Undecodable
+from concur._codec.custom import register_type as register_type
 from concur._codec.records import Added as Added, Formerly as Formerly
 from concur.base import Protocol as Protocol, Role as Role, Tags as Tags, parameter as parameter
 from concur.comparison.compare import compare as compare

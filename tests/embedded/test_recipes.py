@@ -501,7 +501,7 @@ def test_a_stored_value_still_opens():
 def test_a_value_that_cannot_be_stored_fails_at_the_call():
     circular = []
     circular.append(circular)
-    for value in [Path(), [print], circular, "\ud800", {Address("h")}, Counter(), Address]:
+    for value in [Path(), [print], circular, "\ud800", {Address("h")}, range(3), Address]:
         with pytest.raises(BadInput, match="cannot store"):
             codec.encode(value)
     for key in [[], Address("h"), float("nan"), "\ud800"]:

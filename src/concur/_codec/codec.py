@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from concur._codec.fitting import Fitter
-from concur._codec.leaves import Unfit
+from concur._codec.leaves import Unfit, plain
 from concur._codec.packing import PLAIN, KeyPacker, Packer, Unpacker, stamped
 from concur._codec.pairing import counterparts, locate
 from concur._codec.plans import plan_of
@@ -89,7 +89,7 @@ class Written:
             packed = pack_exact(value, plan, packer)
             may_stamp = plan.record is not None
         except _ERRORS:
-            is_typed = plan.has_records or plan.has_texts
+            is_typed = plan.has_classes
             tree, fitter = flatten(value, is_typed, levels), Fitter(validates=is_new)
             self.tree = fitter.fit(tree, plan)
             if fitter.must_build:
@@ -240,6 +240,8 @@ def encode_key(key: Any, is_new: bool = True) -> bytes:
     """Encode the key of a dict or the member of a set. Strings stay readable, and sort first."""
     try:
         hash(key)
+        if type(key) is not str:
+            key = plain(key)
         return key.encode() if type(key) is str else b"\xff" + _checked_key(key, is_new)
     except (TypeError, UnicodeError, OverflowError) as error:
         raise BadInput(f"cannot use this {type(key).__name__} as a key: {error}") from None
@@ -249,7 +251,7 @@ def _checked_key(key: Any, is_new: bool) -> bytes:
     data = encode(key, is_new=is_new)
     if decode(data) != key:
         raise TypeError("it would not read back equal; use a str, a number or a tuple")
-    return data if data[:1] == PLAIN else KeyPacker().encode(key)
+    return data if data[:1] == PLAIN else KeyPacker().encode(flatten(key, False, -1))
 
 
 def decode_key(data: bytes) -> Any:

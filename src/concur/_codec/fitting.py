@@ -1,5 +1,6 @@
 """Fit a tree to a type, and build the program's value from it. Reads and writes both do this."""
 
+from collections import defaultdict
 from contextlib import suppress
 from datetime import date
 from enum import Enum
@@ -9,12 +10,12 @@ from uuid import UUID
 
 import msgspec
 
-from concur._codec.leaves import LEAVES, Unfit, is_textual
+from concur._codec.leaves import LEAVES, REGISTERED, Unfit, is_textual, plain
 from concur._codec.packing import Packer, Unpacker, note_of
 from concur._codec.plans import Plan, plan_of
 from concur._codec.records import CLASS, Default, Mapped, Model, RecordClass, Renamed
 from concur._codec.restoring import restore
-from concur._codec.trees import COLLECTIONS, Fields, Row, flatten, known, records_in
+from concur._codec.trees import COLLECTIONS, Fields, Row, Wrapped, flatten, known, records_in
 
 _ANY = plan_of(Any)
 
@@ -52,10 +53,14 @@ class Fitter:
                 if (type(each) is actual or isinstance(value, Enum)) and each == value:
                     return each
             raise Unfit(f"{value!r:.40}, expected one of {plan.arguments!r:.80}")
+        if plan.custom or actual in REGISTERED:
+            return self._custom(value, plan)
+        if plan.base:
+            return self._derived(value, plan, plan.base, exact)
         if actual is Fields:
             value = self.fit(value, _ANY, exact)
         if kind is dict or kind in COLLECTIONS or plan.is_row:
-            return self._container(value, plan, exact)
+            return self._container(plain(value), plan, exact)
         if actual not in LEAVES and is_textual(actual):
             if self._in_union or _convert(Packer().pack(value), kind, plan) != value:
                 raise Unfit(f"this {actual.__name__} is stored as a str, and would not read back")
@@ -70,6 +75,23 @@ class Fitter:
         if is_changed:
             raise Unfit(f"{value!r:.40} would read back as {result!r:.40}")
         return result
+
+    def _custom(self, value: Any, plan: Plan) -> Wrapped:
+        if self._in_union:
+            raise Unfit("a registered class in a union, expected it alone or with None")
+        if self.source:
+            return _wrapped(value, plan)
+        if not plan.custom or type(value) is not plan.kind:
+            raise Unfit(f"a {type(value).__name__}, expected a {plan.kind.__name__}")
+        return _wrapped(flatten(plan.custom.dump(value), False), plan)
+
+    def _derived(self, value: Any, plan: Plan, base: Plan, exact: bool) -> Wrapped:
+        if type(value) is plan.kind is defaultdict and value.default_factory is not plan.factory:
+            raise Unfit("this defaultdict would read back with another factory; declare a dict")
+        tree = self.fit(value, base, exact)
+        if base.kind is not dict and known(read := plain(plan.make(tree))) != known(tree):
+            raise Unfit(f"{value!r:.40} would read back as {read!r:.40}")
+        return _wrapped(tree, plan)
 
     def _container(self, value: Any, plan: Plan, exact: bool) -> Any:
         kind, parts, actual = plan.kind, plan.parts, type(value)
@@ -104,6 +126,8 @@ class Fitter:
             return None
         if plan.present:
             return self.fit(value, plan.present, exact)
+        if hasattr(value, "_fields") and sum(a.is_row or a.kind is tuple for a in plan.parts) > 1:
+            raise Unfit("a named tuple may read back as another tuple here; use a dataclass")
         if type(value) is Fields or (type(value) is dict and CLASS in value):
             arms = sorted(plan.parts, key=lambda arm: not arm.record)
         else:
@@ -158,7 +182,8 @@ class Fitter:
             if (found := value.pop(label)) != tag:
                 raise Unfit(f"a {found!s:.40}, expected a {tag}")
         names, missing, unknown = record.match(value, is_new=not self.source)
-        outer, self._in_union = self._in_union, self._in_union and type(value) is not Fields
+        is_dict = not self.source and type(value) is not Fields
+        outer, self._in_union = self._in_union, self._in_union and is_dict
         for field, part in zip(record.fields.values(), plan.parts, strict=True):
             try:
                 if field.name in names:
@@ -213,7 +238,7 @@ class Fitter:
             raise error.inside(f".{key}" if kind is Fields else f"[{key!r:.40}]") from None
         if kind is Fields:
             return self._instance(tree, parts)
-        return parts if kind is dict else (tree.make if kind is Row else kind)(parts.values())
+        return parts if kind is dict else getattr(tree, "make", kind)(parts.values())
 
     def _instance(self, tree: Fields, parts: dict[str, Any]) -> Any:
         record = tree.record
@@ -240,7 +265,13 @@ class Fitter:
         return instance
 
 
-_BRANCHES = frozenset({Fields, Row, dict, *COLLECTIONS})
+_BRANCHES = frozenset({Fields, Row, Wrapped, dict, *COLLECTIONS})
+
+
+def _wrapped(tree: Any, plan: Plan) -> Wrapped:
+    wrapped = Wrapped([tree])
+    wrapped.make = lambda values: plan.make(*values)
+    return wrapped
 
 
 def _is_literal(default: Default | None, value: Any) -> bool:
@@ -272,7 +303,7 @@ def _closest(readings: list[Fields]) -> Fields:
 
 def _may_confuse(arm: Plan, other: Plan) -> bool:
     """Return whether the records of one alternative of a union might be read as another."""
-    if other.record or other.kind is dict:
+    if other.record or (other.base or other).kind is dict:
         return bool(arm.record) or arm.kind not in COLLECTIONS
     if other.kind in COLLECTIONS:
         return not arm.record

@@ -1,18 +1,23 @@
 """The types that are stored whole, and the error for a value that cannot be stored or read."""
 
 from collections.abc import Callable
-from datetime import date, datetime, time, timedelta, timezone
+from contextlib import suppress
+from datetime import datetime, time, timedelta, timezone
 from decimal import Decimal
-from typing import Any
+from enum import Enum
+from typing import Any, NamedTuple
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 SCALARS = frozenset({type(None), bool, int, float, str, bytes})
+
+TIMES: tuple[Any, ...] = tuple(cls for cls in datetime.__mro__ if cls.__module__ == "datetime")
+"""`datetime` and `date`, even while freezegun replaces those names in every module."""
 
 PARSERS: dict[type, Callable[[str], Any]] = {
     Decimal: Decimal,
     UUID: UUID,
-    date: date.fromisoformat,
-    datetime: datetime.fromisoformat,
+    **{cls: cls.fromisoformat for cls in reversed(TIMES)},
 }
 """Immutable types that are encoded as their `str`, and the functions that parse it."""
 
@@ -20,8 +25,41 @@ LEAVES = SCALARS.union(PARSERS)
 
 STORABLE = (
     "None, bool, int, float, str, bytes, Decimal, UUID, date, datetime, tuple, list, dict, set, "
-    "frozenset, an enum or a dataclass, or a class of msgspec, attrs or pydantic"
+    "frozenset, an enum or a dataclass, or a class of msgspec, attrs or pydantic; "
+    "add others with concur.register_type"
 )
+
+_TIME_PARTS = "year", "month", "day", "hour", "minute", "second", "microsecond", "tzinfo", "fold"
+_BASES = (*TIMES, dict, list, tuple, set, frozenset, str, bytes, int, float, Decimal)
+
+
+class Custom(NamedTuple):
+    """The functions that `register_type` got for a class."""
+
+    encode: Callable[[Any], Any]
+    decode: Callable[[Any], Any]
+
+    def dump(self, value: Any) -> Any:
+        """Return what is stored for `value`. Raises Unfit unless that reads back equal."""
+        try:
+            stored = self.encode(value)
+        except Exception as error:
+            raise Unfit(f"encode= raised {error!r:.200}") from None
+        copy = self.load(stored)
+        has_equality = value.__class__.__eq__ is not object.__eq__
+        if type(copy) is not type(value) or (has_equality and (copy == value) is False):
+            raise Unfit(f"{value!r:.40} would read back as {copy!r:.40}; check encode= and decode=")
+        return stored
+
+    def load(self, stored: Any) -> Any:
+        """Return the instance for a `stored` value, or raise Unfit."""
+        try:
+            return self.decode(stored)
+        except Exception as error:
+            raise Unfit(f"decode= raised {error!r:.200}") from None
+
+
+REGISTERED: dict[type, Custom] = {}
 
 
 def is_textual(cls: Any) -> bool:
@@ -31,11 +69,51 @@ def is_textual(cls: Any) -> bool:
     return is_url or package in ("pathlib", "ipaddress") or cls in (time, timedelta)
 
 
+def is_numpy_scalar(cls: Any) -> bool:
+    """Return whether `cls` is one of numpy's classes of numbers, truth values or strings."""
+    names = {base.__name__ for base in getattr(cls, "__mro__", ()) if base.__module__ == "numpy"}
+    return "generic" in names and names.isdisjoint({"datetime64", "timedelta64", "void"})
+
+
+def plain(value: Any) -> Any:
+    """Return the built-in value that equals `value`, or else `value`. Items are not converted.
+
+    Examples
+    --------
+    >>> from collections import Counter
+    >>> plain(Counter("aab"))
+    {'a': 2, 'b': 1}
+    """
+    kind = type(value)
+    if kind in _BASES or kind in REGISTERED or isinstance(value, Enum):
+        return with_standard_zone(value) if kind is TIMES[0] else value
+    if is_numpy_scalar(kind):
+        return value.item()
+    base = next((base for base in _BASES if base in kind.__mro__), None)
+    if base is None:
+        return value
+    if base in TIMES:
+        parts = [name for name in _TIME_PARTS if hasattr(base, name)]
+        copy = base(**{name: getattr(base, name).__get__(value) for name in parts})
+    elif object.__getstate__(value):  # its attributes would be lost
+        return value
+    else:
+        copy = base(value)
+    return plain(copy) if value == copy else value
+
+
 def with_standard_zone(value: datetime) -> datetime:
-    """Replace the fixed offset of a time that pydantic has parsed with a `datetime.timezone`."""
-    if type(value.tzinfo).__module__.startswith("pydantic_core"):
-        return value.replace(tzinfo=timezone(value.utcoffset() or timedelta()))
-    return value
+    """Return an equal time in the `ZoneInfo` of the same name, or else at a fixed offset."""
+    zone: Any = value.tzinfo
+    if isinstance(zone, timezone | None) or (isinstance(zone, ZoneInfo) and zone.key):
+        return value
+    with suppress(AttributeError, LookupError, TypeError, ValueError, OSError):
+        if (named := value.replace(tzinfo=ZoneInfo(zone.zone))) == value:  # as pytz names it
+            return named
+    with suppress(NotImplementedError):
+        if (offset := value.utcoffset()) is not None:
+            return value.replace(tzinfo=timezone(offset))
+    raise Unfit(f"the time zone {zone!r:.60} has no offset, expected a zoneinfo.ZoneInfo(name)")
 
 
 class Unfit(TypeError):

@@ -12,7 +12,7 @@ notes that untyped readers miss: a type's stamp as bytes, then a model's unset f
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from datetime import UTC, date, datetime
+from datetime import UTC, datetime
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from enum import Enum
 from itertools import chain
@@ -23,9 +23,9 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 import msgspec
 
 from concur._codec import enums
-from concur._codec.leaves import PARSERS, SCALARS
+from concur._codec.leaves import PARSERS, SCALARS, TIMES
 from concur._codec.records import CLASS
-from concur._codec.trees import Fields, Row, records_in
+from concur._codec.trees import Fields, Row, Wrapped, records_in
 
 PLAIN, _RICH = b"\x01", b"\x02"
 _LIST, _TUPLE, _SET, _FROZENSET, DICT, _BIG_INT = range(6)
@@ -33,7 +33,7 @@ _DATETIME, _DATE, _DECIMAL, _UUID, _ENUM = range(6, 11)
 TAGS: dict[type, int] = {list: _LIST, tuple: _TUPLE, set: _SET, frozenset: _FROZENSET}
 _CONTAINERS = {tag: kind for kind, tag in TAGS.items()}
 _SCALARS = SCALARS - {int}
-_TEXTS: dict[type, int] = {date: _DATE, Decimal: _DECIMAL, UUID: _UUID}
+_TEXTS: dict[type, int] = {TIMES[1]: _DATE, Decimal: _DECIMAL, UUID: _UUID}
 _PLAIN_DIGITS_MAX = 40
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -42,7 +42,7 @@ _decode = msgspec.msgpack.Decoder().decode
 
 def _parse_datetime(text: str, fold: int, zone: str | None) -> datetime:
     """Return the stored time in its zone, or at its stored offset if this host lacks the zone."""
-    value = datetime.fromisoformat(text).replace(fold=fold)
+    value: datetime = TIMES[0].fromisoformat(text).replace(fold=fold)
     if zone is not None:
         with suppress(ZoneInfoNotFoundError, OSError):
             return value.replace(tzinfo=ZoneInfo(zone))
@@ -122,9 +122,11 @@ class Packer:
             members = sorted(map(self.pack, value), key=_encode)
             has_records = list in map(type, members) and [*records_in(value)]
             return [_LIST if has_records else TAGS[kind], *members]
-        if kind is datetime or kind in _TEXTS or isinstance(value, Enum):
+        if kind in PARSERS or isinstance(value, Enum):
             self.version = _RICH
             return self.pack_rich(value)
+        if kind is Wrapped:
+            return self.pack(value[0])
         if kind is _Kept:
             self.version = max(self.version, value.version)
             return value.packed
@@ -135,7 +137,7 @@ class Packer:
     def pack_rich(self, value: Any) -> list[Any]:
         if isinstance(value, Enum):
             return [_ENUM, *enums.reference(value)]
-        if type(value) is not datetime:
+        if type(value) in _TEXTS:
             return [_TEXTS[type(value)], str(value)]
         zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
         return [_DATETIME, value.isoformat(), value.fold, zone]
@@ -147,7 +149,7 @@ class KeyPacker(Packer):
     def pack_rich(self, value: Any) -> list[Any]:
         if isinstance(value, Enum):
             return [_ENUM, *enums.reference(value)[:2], ""]
-        if type(value) is datetime:
+        if type(value) is TIMES[0]:
             value = value.astimezone(UTC) if value.tzinfo else value.replace(fold=0)
         elif type(value) is Decimal:
             exact = Context(MAX_PREC, Emin=MIN_EMIN, Emax=MAX_EMAX)

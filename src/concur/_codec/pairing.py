@@ -87,7 +87,7 @@ def counterparts(new: Any, old: Any) -> Iterator[tuple[Fields, Fields]]:
                 return
             yield new, old
         places = [(key, part, old[key]) for key, part in new.items() if key in old]
-    elif type(new) is type(old) is Row:
+    elif isinstance(new, Row) and isinstance(old, Row):
         places = zip(range(len(new)), new, old, strict=False)
     elif isinstance(new, COLLECTIONS) and isinstance(old, COLLECTIONS):
         if not any(x.unknown for x in records_in(old)) and not any(

@@ -1,16 +1,17 @@
 """`Plan`: an annotation with its aliases and type variables resolved."""
 
 import typing
-from collections import abc
+from collections import Counter, OrderedDict, abc, defaultdict
+from decimal import Decimal
 from enum import Enum, EnumType
 from functools import cached_property, lru_cache
-from types import UnionType
+from types import GenericAlias, UnionType
 from typing import Annotated, Any, get_args, get_origin
 
 import msgspec
 from xxhash import xxh3_64_digest
 
-from concur._codec.leaves import Unfit, is_textual
+from concur._codec.leaves import REGISTERED, SCALARS, Unfit, is_numpy_scalar, is_textual
 from concur._codec.records import Mapped, record_class
 from concur._internal.graphs import reachable
 
@@ -22,6 +23,7 @@ _KINDS: dict[Any, Any] = {
     abc.Sequence: list, abc.MutableSequence: list, abc.Collection: list,
     typing.Union: UnionType, None: type(None), object: Any, typing.Final: Any,
 }  # fmt: skip
+_DICTS = (Counter, OrderedDict, defaultdict)
 _WRAPPERS = (Annotated, typing.Final, typing.Required, typing.NotRequired)
 
 
@@ -32,6 +34,7 @@ class Plan:
         origin = get_origin(annotation) or annotation
         self.kind: Any = _KINDS.get(origin, origin)
         self.arguments, self.limits, self._scope = get_args(annotation), limits, scope
+        self.custom = REGISTERED.get(origin)
         is_mapped = hasattr(origin, "__required_keys__")
         self.record = Mapped(origin) if is_mapped else record_class(origin)
         self.is_row = origin is tuple and bool(self.arguments) and ... not in self.arguments
@@ -44,7 +47,7 @@ class Plan:
     @cached_property
     def parts(self) -> "list[Plan]":
         """The plans of the items, the alternatives or the fields."""
-        if self.kind is typing.Literal:
+        if self.kind is typing.Literal or self.custom:
             return []
         if not self.record:
             return [plan_of(each, self._scope) for each in self.arguments if each is not ...]
@@ -55,6 +58,25 @@ class Plan:
         if self.record.holds_enum_values:
             scope += ((Enum, plan_of(Any)),)
         return [plan_of(field.annotation, scope) for field in self.record.fields.values()]
+
+    @cached_property
+    def base(self) -> "Plan | None":
+        """The plan of the built-in value that is stored for this class, and that `make` takes."""
+        if self.kind in _DICTS:
+            return plan_of(GenericAlias(dict, (*self.arguments, Any, Any)[:2]), self._scope)
+        return plan_of(type(self.kind(0).item())) if is_numpy_scalar(self.kind) else None
+
+    @property
+    def factory(self) -> Any:
+        """The factory of a defaultdict of this type: the class of its values, if it is built in."""
+        kind = self.parts[-1].kind if self.parts else None
+        return kind if kind in (*SCALARS, *_DICTS, list, tuple, dict, set, Decimal) else None
+
+    def make(self, value: Any) -> Any:
+        """Return the instance of a registered class, or one with a `base`, for a stored value."""
+        if self.custom:
+            return self.custom.load(value)
+        return defaultdict(self.factory, value) if self.kind is defaultdict else self.kind(value)
 
     @cached_property
     def present(self) -> "Plan | None":
@@ -78,8 +100,12 @@ class Plan:
         return any(plan.record for plan in self.reachable)
 
     @cached_property
-    def has_texts(self) -> bool:
-        return any(is_textual(plan.kind) for plan in self.reachable)
+    def has_classes(self) -> bool:
+        """Whether a reader without this type may get instances of other classes."""
+        return any(
+            p.record or p.custom or p.base or is_textual(p.kind) or hasattr(p.kind, "_fields")
+            for p in self.reachable
+        )
 
     @cached_property
     def stamp(self) -> bytes:
@@ -108,6 +134,11 @@ def plan_of(annotation: Any, scope: Scope = (), limits: tuple[Any, ...] = ()) ->
         return _resolve.__wrapped__(annotation, scope, limits)
 
 
+def forget_plans() -> None:
+    """Empty the cache of `plan_of`."""
+    _resolve.cache_clear()
+
+
 @lru_cache(4096)
 def _resolve(annotation: Any, scope: Scope, limits: tuple[Any, ...]) -> Plan:
     origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
@@ -118,7 +149,7 @@ def _resolve(annotation: Any, scope: Scope, limits: tuple[Any, ...]) -> Plan:
     if isinstance(annotation, EnumType) and Enum in dict(scope):
         return dict(scope)[Enum]
     is_pydantic = getattr(origin, "__module__", "").startswith("pydantic.")
-    if is_pydantic and not (record_class(origin) or is_textual(origin)):
+    if is_pydantic and not (record_class(origin) or is_textual(origin) or origin in REGISTERED):
         return plan_of(Any)  # EmailStr, JsonValue and the like only select a validator
     if origin in _WRAPPERS and arguments:
         limits += tuple(each for each in arguments if isinstance(each, msgspec.Meta))

@@ -43,6 +43,8 @@ def pack_exact(value: Any, plan: Plan, packer: Packer, levels: int = LEVELS_MAX)
             restore(record, _copy(record.values(value)), strict=True, written=value)
         return with_note(packed, record.unset(value))
     if kind is not dict and kind not in TAGS:
+        if plan.base:
+            raise LookupError
         return packer.pack(flatten(value, False))
     part = plan.parts[-1]
     if _are_scalars(value, plan.parts[0]) and (

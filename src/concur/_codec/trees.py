@@ -1,25 +1,23 @@
 """A tree is a copy of a value in which each record is a `Fields`."""
 
 import weakref
-from collections import OrderedDict
+from collections import OrderedDict, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from datetime import datetime, timezone
 from decimal import Decimal
 from enum import Enum
 from types import MappingProxyType
 from typing import Any
 from uuid import UUID
-from zoneinfo import ZoneInfo
 
 from concur._codec import enums
-from concur._codec.leaves import LEAVES, STORABLE, Unfit, is_textual, with_standard_zone
+from concur._codec.leaves import LEAVES, REGISTERED, STORABLE, TIMES, Unfit, is_textual, plain
 from concur._codec.plans import Plan
 from concur._codec.records import Field, RecordClass, record_class
 from concur._internal.inputs import DEPTH_MAX
 
 COLLECTIONS = (list, tuple, set, frozenset)
-_SIMPLE = LEAVES - {datetime}
+_SIMPLE = LEAVES - {TIMES[0]}
 
 
 class Fields(dict[Any, Any]):
@@ -46,6 +44,10 @@ class Row(tuple[Any, ...]):
     """A tuple of fixed length, which `make` turns into the program's value."""
 
     make: Any = tuple
+
+
+class Wrapped(Row):
+    """Holds the one built-in value that is stored for an instance of another class."""
 
 
 _origins: dict[int, tuple[Any, Fields]] = {}
@@ -88,7 +90,7 @@ def flatten(value: Any, is_typed: bool, levels: int = DEPTH_MAX) -> Any:
         if kind is Fields:
             return flatten(value.instance, is_typed, levels)
         if (record := record_class(kind)) is None:
-            return value if is_typed and is_textual(kind) else _leaf(value)
+            return _flatten_other(value, is_typed, levels)
         if not is_typed and type(record) is not RecordClass:
             raise Unfit(f"a {kind.__name__} would read back as a dict; name its class in type=")
         if is_typed:
@@ -105,7 +107,9 @@ def flatten(value: Any, is_typed: bool, levels: int = DEPTH_MAX) -> Any:
         for key, part in value.items() if type(value) is dict else enumerate(value):
             if record:
                 name = record.fields[key].stored if key in record.fields else key
-            elif type(name := key) not in _SIMPLE and flatten(key, False, levels - 1) != key:
+            elif type(key) in _SIMPLE:
+                name = key
+            elif (name := flatten(key, False, levels - 1)) != key:
                 raise Unfit("a record as a key, expected a str, a number or a tuple")
             parts[name] = part if type(part) in _SIMPLE else flatten(part, is_typed, levels - 1)
     except Unfit as error:
@@ -113,21 +117,26 @@ def flatten(value: Any, is_typed: bool, levels: int = DEPTH_MAX) -> Any:
     return parts if type(value) is dict else kind(parts.values())
 
 
-def _leaf(value: Any) -> Any:
+def _flatten_other(value: Any, is_typed: bool, levels: int) -> Any:
+    kind: Any = type(value)
     if isinstance(value, Enum):
         enums.reference(value)
         return value
-    if (kind := type(value)) is not datetime:
-        expected = "an annotation in type= that names its class" if is_textual(kind) else STORABLE
-        raise Unfit(f"found a {kind.__name__}, expected {expected}")
-    value = with_standard_zone(value)
-    zone = value.tzinfo
-    if not (zone.key if isinstance(zone, ZoneInfo) else isinstance(zone, timezone | None)):
+    if is_textual(kind) or kind in REGISTERED:
+        if is_typed:
+            return value
         raise Unfit(
-            f"found the time zone {zone!r:.60}, expected a datetime.timezone or "
-            "zoneinfo.ZoneInfo(name)"
+            f"found a {kind.__name__}, expected an annotation in type= that names its class"
         )
-    return value
+    equal = plain(value)
+    if type(equal) in LEAVES:
+        return equal
+    if type(equal) is kind:
+        raise Unfit(f"found a {kind.__name__}, expected {STORABLE}")
+    tree = flatten(equal, is_typed, levels)
+    if is_typed and kind is defaultdict:  # `Fitter` checks its factory, and a named tuple's class
+        return defaultdict(value.default_factory, tree)
+    return tuple.__new__(kind, tree) if is_typed and hasattr(kind, "_make") else tree
 
 
 def records_in(tree: Any) -> Iterator[Fields]:
