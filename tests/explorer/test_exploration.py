@@ -87,8 +87,7 @@ def test_a_held_message_arrives_only_when_released_and_a_dropped_one_never():
         (("fire", "r1"), "not set at r1"), (("pause", "r1"), "positive duration"),
         (("pause", "c1"), "no simulated CPU"), (("heal",), "no such link"),
         (("cut", "r1", "r1"), "two different hosts"), (("drop",), "is lost by now"),
-        (("crash", "r1", "r2"), "takes no peer"), (("drop", "r1"), "takes no node"),
-        (("heal", "", "r1"), "expected a node"), (("open-session", "r1"), "expected a client"),
+        (("open-session", "r1"), "expected a client"),
         (("explode",), "Invalid enum value"),
     ],
 )  # fmt: skip
@@ -293,13 +292,16 @@ def test_a_cell_unpacks_into_three_items_and_the_page_still_gets_its_ballot():
     assert colours(Raft()) - {"null"}
 
 
-def test_a_detail_without_effect_is_refused_except_in_a_file():
+def test_a_detail_without_effect_warns_in_a_script_and_is_refused_from_the_page():
     run = started("abd")
-    with pytest.raises(BadInput, match="crash: takes no ms, expected only node"):
+    with pytest.warns(UserWarning, match="crash: takes no ms, expected only node"):
         run.act("crash", "r1", ms=500)
     with pytest.raises(BadInput, match="takes no text"):
         Branches(run).answer(Request("act", action=Action("crash", "r1", text="x")))
-    run.act("crash", "r1")
+    run.act("restart", "r1")
+    run.act("cut", "r2")
+    with pytest.warns(UserWarning, match="expected a node"):
+        run.act("heal", peer="r1")
     text = run._branch.export(run._branch.last(), False)
     assert not Exploration.loads(text.replace('"crash"', '"crash", "ms": 500')).notice
 

@@ -110,12 +110,30 @@ def test_the_verdict_names_an_error_that_it_did_not_use(options, change, failure
 @pytest.mark.parametrize(
     "steps",
     ["[:w 1 2] [:r 2 nil]", "[:w 1 true] [:r 2 nil]", "[:w 1 1] [:r 3 nil]", "[:w 1 1] [:w 2 1]",
-     "[:w 1 1]", "", "[:r 2 nil] [:w 1 1]", "[:w 1 1] [:r 2 nil] [:w 3 1]"],
+     "[:w 1 1]", "", "[:r 2 nil] [:w 1 1]", "[:w 1 2] [:r 2 nil] [:w 3 1]"],
 )  # fmt: skip
 def test_a_transaction_that_completes_with_other_steps_never_passes(steps):
     edn(f"txn [[:w 1 1] [:r 2 nil]] | ok [{steps}]")
     assert "as in its invocation" in refused("check", "h", "--model", "rw-register")
     assert concur("check", "h", "--model", "multi-register").exit_code == (1 if steps else 2)
+
+
+@pytest.mark.parametrize(
+    ("invoked", "completed"),
+    [
+        ("[:r 2 nil]", "[:r 2 nil] [:w 1 1]"),
+        ("[:r 1 nil]", "[:r 1 nil] [:w 1 1]"),
+        ("[:w 1 1]", "[:r 1 nil] [:w 1 1]"),
+        ("[:r 2 nil] [:w 3 1]", "[:r 2 nil] [:w 1 1] [:w 3 1]"),
+    ],
+)
+def test_steps_that_a_completion_adds_are_checked_and_named_in_a_caveat(invoked, completed):
+    extended = f"txn [{invoked}] | ok [{completed}]"
+    edn(extended, "txn [[:r 1 nil]] | ok [[:r 1 1]]")
+    (caveat,) = concur_json("check", "h", "--model", "rw-register")["caveat"]
+    assert "added steps" in caveat
+    edn(extended, "txn [[:r 1 nil]] | ok [[:r 1 nil]]")
+    concur_json("check", "h", "--model", "rw-register", status=1)
 
 
 @pytest.mark.parametrize(

@@ -52,14 +52,24 @@ class Action(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fie
     side: int | None = None
     at_ns: Annotated[int, msgspec.Meta(ge=0, le=1 << 56)] = 0
 
+    def unused_details(self) -> dict[str, str]:
+        """Return a message for each detail that is given and has no effect, by its name."""
+        used = DETAILS[self.kind]
+        unused = {
+            name: f"{self.kind}: takes no {name}, expected only {' and '.join(used)}"
+            for name in ("node", "peer", "text", "message", "ms", "at_ns")
+            if getattr(self, name) and name not in used
+        }
+        if self.peer and not self.node:
+            unused.setdefault(
+                "peer", f"{self.kind}: expected a node with the peer {plain(self.peer)}"
+            )
+        return unused
+
     def check_details(self) -> None:
         """Raise BadInput for a detail that has no effect. Only files of format 1 may have one."""
-        used = DETAILS[self.kind]
-        for name in ("node", "peer", "text", "message", "ms", "at_ns"):
-            if getattr(self, name) and name not in used:
-                raise BadInput(f"{self.kind}: takes no {name}, expected only {' and '.join(used)}")
-        if self.peer and not self.node:
-            raise BadInput(f"{self.kind}: expected a node with the peer {plain(self.peer)}")
+        for problem in self.unused_details().values():
+            raise BadInput(problem)
 
 
 class Controller(WorldRecorder):

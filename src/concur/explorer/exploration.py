@@ -1,5 +1,6 @@
 """`Exploration`: a run that can be scripted, saved, and shown in a page."""
 
+import warnings
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from html import escape
@@ -200,15 +201,22 @@ class Exploration:
         Raises
         ------
         BadInput
-            If the action is not possible now, or does not use one of the details. The run is then
-            unchanged.
+            If the action is not possible now. The run is then unchanged.
+
+        Warns
+        -----
+        UserWarning
+            If the action does not use one of the details.
         """
         given = {"kind": kind, "node": node, "peer": peer, **details}
         try:
             action = msgspec.convert(given, Action)
         except msgspec.ValidationError as error:
             raise BadInput(f"action {kind!r}: {error}") from None
-        self._branch.act(action)
+        for name, problem in action.unused_details().items():
+            warnings.warn(f"{problem}; {name} is ignored", stacklevel=2)
+            del given[name]
+        self._branch.act(msgspec.convert(given, Action))
 
     def open_sessions(self) -> None:
         """Let the cluster start and the clients open their sessions. The page then opens here.

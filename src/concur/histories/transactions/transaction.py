@@ -6,7 +6,6 @@ A transaction is an operation whose value is a list of Elle's micro-operations, 
 
 from collections.abc import Collection
 from functools import cached_property
-from itertools import zip_longest
 from typing import Any, TypeVar
 
 import msgspec
@@ -42,6 +41,7 @@ ELEMENTS_SHOWN_MAX = 6
 _SCALARS = frozenset({int, str, bytes, type(None), Opaque})
 
 ONLY_SETUP = "undecided: only setup operations succeeded, so the history proves nothing"
+ADDED_STEPS = "Transactions that added steps to their invocations were checked as completed ({:,})."
 
 Step = tuple[str, Any, Any]
 V = TypeVar("V", bound=Verdict)
@@ -139,6 +139,8 @@ class Transactions:
             committed = (step for one in self.all if one.op.type == "ok" for step in one.steps)
             if not any((step[0] == READ) is reads for step in committed):
                 verdict = verdict.with_caveat(f"No transaction with a {noun} succeeded.")
+        if extended := sum(_adds_steps(one.op) for one in self.all):
+            verdict = verdict.with_caveat(ADDED_STEPS.format(extended))
         return verdict
 
     def _inferred_model(self) -> str:
@@ -233,20 +235,33 @@ def _steps(op: Operation) -> list[Step]:
 
 
 def _require_invoked_steps(op: Operation) -> None:
-    """Raise BadInput unless the completion only fills in the values that were invoked as null."""
-    both = [op.value, op.result]
-    if all(KINDS[step[0]] == READ for step in op.value):  # Jepsen's long-fork clients shuffle them
-        both = [sorted(steps, key=lambda step: repr(step[1])) for steps in both]
-    for asked, done in zip_longest(*both):
-        if asked and done and (kind := KINDS[asked[0]]) == KINDS[done[0]]:
-            end = 2 if kind == READ or asked[2] is None else 3
-            if canonical(asked[1:end]) == canonical(done[1:end]):
-                continue
-        noun = "read" if asked and KINDS[asked[0]] == READ else "write"
+    """Raise BadInput unless the completion has the invoked steps, in order. It may add others."""
+    invoked, completed = op.value, op.result
+    if all(KINDS[step[0]] == READ for step in invoked):  # Jepsen's long-fork clients shuffle them
+        invoked = sorted(invoked, key=lambda step: repr(step[1]))
+        completed = sorted(completed, key=lambda step: repr(step[1]))
+    remaining = iter(completed)
+    for asked in invoked:
+        done = next(remaining, None)
+        if done and (_completes(done, asked) or any(_completes(x, asked) for x in remaining)):
+            continue
+        noun = "read" if KINDS[asked[0]] == READ else "write"
         found = f"has {show(done)}" if done else f"omits a {noun}"
-        expected = show(asked) if asked else "no more steps"
-        problem = f"the completion {found}, expected {expected} as in its invocation"
+        problem = f"the completion {found}, expected {show(asked)} as in its invocation"
         raise bad_event(op.return_index, problem)
+
+
+def _completes(done: Step, asked: Step) -> bool:
+    """Return whether `done` is the step `asked`, with at most its unknown value filled in."""
+    kind = KINDS[asked[0]]
+    end = 2 if kind == READ or asked[2] is None else 3
+    return kind == KINDS[done[0]] and canonical(asked[1:end]) == canonical(done[1:end])
+
+
+def _adds_steps(op: Operation) -> bool:
+    """Return whether `op` was invoked with steps, and completed with more."""
+    is_longer = _length(op.result) > _length(op.value)
+    return is_longer and _is_steps(op.value) and _is_steps(op.result) and not _is_single(op)
 
 
 def _is_single(op: Operation) -> bool:
