@@ -134,3 +134,37 @@ from concur.testing import strategies
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
     assert "line 6" in done.stderr
     assert "install" in done.stderr.splitlines()[-1]
+
+
+def test_freezing_time_loads_no_module():
+    run("""
+import sys, freezegun
+import concur.embedded, concur.honu, concur.verify
+
+before = set(sys.modules)
+with freezegun.freeze_time("2024-01-01"):
+    pass
+assert not [name for name in sys.modules.keys() - before if name.startswith("concur.")]
+assert "embed" in dir(concur)
+""")
+
+
+def test_importing_and_inspecting_every_module_has_no_side_effects(tmp_path):
+    code = """
+import gc, importlib, inspect, logging, os, pkgutil, signal, sys, threading
+import concur
+
+def state():
+    handlers = [signal.getsignal(number) for number in signal.valid_signals()]
+    process = threading.active_count(), gc.isenabled(), sys.getrecursionlimit(), sys.excepthook
+    return handlers, process, [*logging.root.handlers], [*sys.path], os.listdir()
+
+before = state()
+for found in pkgutil.walk_packages(concur.__path__, "concur."):
+    if not found.name.endswith(("dask_engine", "ray_engine")):  # their libraries have some
+        inspect.getmembers(importlib.import_module(found.name))
+        assert state() == before, found.name
+print("done")
+"""
+    done = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True)
+    assert (done.stdout, done.stderr) == (b"done\n", b"")

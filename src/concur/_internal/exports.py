@@ -10,9 +10,10 @@ export from a sibling package, and loses a submodule's attributes to a function 
 
 import ast
 import sys
+import time
 from importlib import import_module
 from importlib.util import find_spec
-from types import ModuleType
+from types import BuiltinFunctionType, ModuleType
 from typing import Any
 
 
@@ -50,6 +51,13 @@ class LazyPackage(ModuleType):
             function.__dict__ = vars(value)
 
     def __dir__(self) -> list[str]:
+        """List the public names; while a test has replaced the clock, only the loaded ones.
+
+        freezegun reads every name of every module. That would import all of Concur and its
+        libraries, which would keep references to the fake clock after the test.
+        """
+        if not isinstance(time.time, BuiltinFunctionType):
+            return list(self._loaded)
         return [*self.__all__, *(["__version__"] if self.__name__ == "concur" else [])]
 
     def __reduce__(self) -> tuple[Any, ...]:

@@ -18,6 +18,8 @@ from zlib import crc32
 
 HERE = Path(__file__).parent
 
+__path__ = []  # the builds in this folder are not submodules, so `pkgutil` must not list them
+
 MODULES = {types.stem: types for types in sorted(HERE.glob("concur.*.pxd"))}
 """The `.pxd` file of each compiled module, by the module's full name."""
 
