@@ -4,13 +4,13 @@ Reading the clock and the memory use after every state would be slow. `Meter` es
 states are expanded in 50 ms and has the search check that often.
 """
 
-import os
 import sys
 from collections.abc import Callable
 from time import perf_counter
 from typing import Literal, NamedTuple
 
 import msgspec
+import psutil
 
 CHECK_EVERY_S = 0.05
 """The target interval between checks of the clock and the memory use."""
@@ -125,12 +125,5 @@ class Meter:
 
 
 def memory_bytes() -> int:
-    """Return the resident memory of this process, or its peak on systems without /proc."""
-    try:
-        with open("/proc/self/statm", "rb") as file:
-            return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-    except OSError:
-        import resource
-
-        unit = 1 if sys.platform == "darwin" else 1024
-        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * unit
+    """Return the resident memory of this process."""
+    return int(psutil.Process().memory_info().rss)

@@ -160,12 +160,11 @@ def _bytes(text: str) -> int:
     return round(float(number) * (1024**power if binary else UNITS[unit.lower()]))
 
 
-def _default_bytes() -> int | None:
-    """Return `MEMORY_SHARE` of the memory of this machine or container, if known."""
-    try:
-        total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    except (OSError, ValueError):
-        return None
+def _default_bytes() -> int:
+    """Return `MEMORY_SHARE` of the memory of this machine or container."""
+    import psutil  # slow to import
+
+    total: int = psutil.virtual_memory().total
     try:
         with open("/sys/fs/cgroup/memory.max") as file:
             limit = file.read().strip()

@@ -77,7 +77,8 @@ class Worker:
 
     async def run(self, instance: Instance, job: Job) -> Evaluation:
         """Evaluate `job` on `instance`. Raises Stopped, or OSError if no process can be started."""
-        if threading.current_thread() is not threading.main_thread():
+        is_main = threading.current_thread() is threading.main_thread()
+        if not (is_main and hasattr(signal, "setitimer")):
             return evaluate(self._executor, instance, job, lambda *_: True)
         running = [0]
 

@@ -16,7 +16,6 @@ second sync may succeed although nothing reached the disk. The process must stop
 
 import contextlib
 import errno
-import fcntl
 import os
 import threading
 import time
@@ -60,7 +59,11 @@ SPARE_FILES = 2
 others, and a node must stop if its journal cannot create the next segment.
 """
 
-_FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)  # macOS only
+_FULL_SYNC: int | None = None
+with contextlib.suppress(ImportError):  # the simulator imports this module, also on Windows
+    import fcntl
+
+    _FULL_SYNC = getattr(fcntl, "F_FULLFSYNC", None)  # macOS only
 
 Steps = Generator[Callable[[], object], None, None]
 """Work that yields each call that waits for the disk. Its driver makes the call, possibly in

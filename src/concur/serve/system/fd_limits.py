@@ -5,8 +5,10 @@ files, so clients get only a share and are rejected beyond it. The journal also 
 descriptors in reserve (`Disk.create`).
 """
 
-import resource
 from contextlib import suppress
+
+with suppress(ImportError):  # the simulator imports this module, also on Windows
+    import resource
 
 FILES_WANTED = 1 << 16
 """More than all the connections that a node accepts. The usual default limit is 1024."""

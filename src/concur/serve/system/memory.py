@@ -1,13 +1,15 @@
 """Find out how much memory this process uses, and how much it may use."""
 
 import os
-import resource
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
 from concur.errors import BadInput
+
+with suppress(ImportError):  # the simulator imports this module, also on Windows
+    import resource
 
 OVERRIDE = "CONCUR_MEMORY_BYTES"
 

@@ -7,7 +7,7 @@ CLOCK_MONOTONIC keeps running.
 
 import time
 
-_CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+_CLOCK: int = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", 0))
 
 
 def uptime_ns() -> int:

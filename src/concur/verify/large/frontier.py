@@ -5,7 +5,6 @@ The first blocks stay in memory, and the rest go to an anonymous temporary file,
 when it is closed or the process ends in any way. Only ints are written, and nothing is unpickled.
 """
 
-import os
 import tempfile
 from collections.abc import Iterator
 from typing import IO
@@ -99,9 +98,10 @@ class Layers:
                 self._file = tempfile.TemporaryFile(  # noqa: SIM115
                     prefix="concur-verify-", dir=self.folder, buffering=0
                 )
+            self._file.seek(begin)
             written = 0
             while written < len(data):
-                written += os.pwrite(self._file.fileno(), data[written:], begin + written)
+                written += self._file.write(data[written:])
         except OSError as error:
             raise DiskFull(
                 f"{self.folder}: {error.strerror} after {begin:,} bytes of states; free some "
@@ -112,9 +112,10 @@ class Layers:
 
     def _read(self, begin: int, length: int) -> bytes:
         assert self._file is not None
+        self._file.seek(begin)
         data = b""
         while len(data) < length:
-            more = os.pread(self._file.fileno(), length - len(data), begin + len(data))
+            more = self._file.read(length - len(data))
             if not more:
                 raise DiskFull(f"{self.folder}: the temporary file of states was truncated")
             data += more

@@ -258,6 +258,8 @@ class _Search(Coordinator):
 @contextmanager
 def _workers(processes: int) -> "Iterator[list[Connection]]":
     """Start the workers and yield a connection to each. No worker outlives the block."""
+    if os.name != "posix":
+        raise BadInput(f"processes: {processes}, expected 1 on this operating system")
     workers: list[Connection] = []
     started: list[subprocess.Popen[bytes]] = []
     try:
