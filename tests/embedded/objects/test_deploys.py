@@ -1,4 +1,4 @@
-"""An added field survives copies, and has one value for all readers, throughout a deploy."""
+"""An added field stays with its record, and has one value for all readers, throughout a deploy."""
 
 from copy import deepcopy
 from dataclasses import asdict, field, make_dataclass, replace
@@ -8,6 +8,7 @@ from uuid import UUID, uuid4
 import pytest
 
 import concur
+from concur.embedded.objects import versions
 from concur.embedded.objects.client import Objects
 from tests.embedded.objects.bank import ACTIONS
 from tests.embedded.objects.harness import Blocking, Replica, wait
@@ -27,8 +28,8 @@ def shop(item, **options):
             return ACTIONS[name](self.items, *given)
 
         @concur.query
-        def get(self, key: str, copies: bool = False) -> Any:
-            return deepcopy(self.items[key]) if copies else self.items[key]
+        def get(self, key: str) -> Any:
+            return self.items[key]
 
     return Shop
 
@@ -63,13 +64,14 @@ values = pytest.mark.parametrize("values", [("o-1", "ann", 0), (1, "ann", 0), (1
 
 @copies
 @values
-def test_old_code_stores_copies_of_arguments_and_of_stored_records(copy, values):
+def test_old_code_replaces_an_argument_or_a_stored_record_with_a_copy(copy, values):
     d = Deploy()
     d.old.do(put("a"), d.one(*values))
     for note in ("first", "", "last"):
         d.new.do(put("a", copy), item := d.two(*values, note))
-        assert d.new.get("a") == d.new.get("a", copies=True) == copy(item)
-    d.old.do(action(lambda items: items.update(b={copy(items.pop("a"))})))
+        assert d.new.get("a") == copy(item)
+    d.old.do(action(lambda items: items.update(a=copy(items["a"]))))
+    d.old.do(action(lambda items: items.update(b={items.pop("a")})))
     d.old.do(action(lambda items: items.update(b={copy(x): 1 for x in items["b"]})))
     d.upgrade()
     assert d.new.get("b") == {copy(copy(copy(item))): 1}
@@ -78,7 +80,7 @@ def test_old_code_stores_copies_of_arguments_and_of_stored_records(copy, values)
 @values
 def test_old_code_gives_an_argument_its_id(values):
     d = Deploy()
-    d.new.do(put("a", lambda x: replace(x, id=7, count=1)), d.two(*values, "gift"))
+    d.new.do(put("a", lambda x: vars(x).update(id=7, count=1) or x), d.two(*values, "gift"))
     assert d.new.get("a") == d.two(7, values[1], 1, "gift")
 
 
@@ -99,24 +101,59 @@ def test_new_code_sees_the_stored_field_in_an_argument_that_lacks_it(copy, value
 
 @copies
 @pytest.mark.parametrize("is_upgraded", [False, True])
-def test_an_old_program_puts_a_copy_in_a_new_place(copy, is_upgraded):
+def test_only_the_instance_that_was_read_takes_its_fields_to_a_new_place(copy, is_upgraded):
     d = Deploy()
     d.new.do(put("a"), item := d.two(1, "ann", 0, "gift"))
     if is_upgraded:
         d.upgrade()
     d.old.do(put("b"), copy(d.old.get("a")))
-    d.old.do(put("c"), d.one(1, "ann", 0))
-    assert (d.new.get("b"), d.new.get("c").note) == (copy(item), "")
+    d.old.do(put("c"), d.old.get("a"))
+    assert (d.new.get("b").note, d.new.get("c")) == ("", item)
 
 
-def test_a_new_record_takes_nothing_from_another_and_a_doubt_is_refused():
+def test_a_new_record_takes_nothing_from_another_and_a_dropped_field_is_logged(caplog):
     d = Deploy()
-    d.new.do(put("a"), item := d.two(1, "ann", 0, "gift"))
-    d.old.do(action(lambda s: s.update(b=d.one(2, s["a"].owner, 5), c=d.one(1, "bob", 0))))
+    d.new.do(put("a"), d.two(1, "ann", 0, "gift"))
+    d.old.do(action(lambda s: s.update(b=d.one(2, s["a"].owner, 0), c=d.one(1, "bob", 0))))
     assert d.new.get("b").note == d.new.get("c").note == ""
-    with pytest.raises(concur.CommandRefused, match="cannot tell whether"):
-        d.old.do(action(lambda s: s.update(d=d.one(3, s.pop("a").owner, 5))))
-    assert d.new.get("a") == item
+    versions._warn_once.cache_clear()
+    d.old.do(action(lambda s: s.update(d=replace(s.pop("a"), count=5))))
+    assert d.new.get("d").note == ""
+    assert "store the instance itself" in caplog.text
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_without_an_id_a_stale_write_keeps_a_newer_field_and_a_swap_moves_it(is_upgraded):
+    d = Deploy(FIELDS[1:], [*FIELDS[1:], NOTE])
+    if is_upgraded:
+        d.upgrade()
+    d.new.do(put("a"), d.two("ann", 0, "new"))
+    stale = d.old.get("a")
+    d.new.do(put("a"), ann := d.two("ann", 0, "banned"))
+    d.new.do(put("b"), bob := d.two("bob", 0, "admin"))
+    d.old.do(put("a"), stale)
+    d.old.do(action(lambda s, a, b: s.update(a=b, b=a)), d.old.get("a"), d.old.get("b"))
+    assert (d.new.get("a"), d.new.get("b")) == (bob, ann)
+
+
+def test_a_second_item_with_the_same_id_is_new():
+    d = Deploy()
+    d.new.do(put("a", lambda x: [x]), gift := d.two(1, "ann", 0, "gift"))
+    d.old.do(action(lambda s: s["a"].append(replace(s["a"][0]))))
+    assert d.new.get("a") == [gift, d.two(1, "ann", 0)]
+
+
+def test_a_record_without_an_id_ends_when_it_is_removed():
+    d = Deploy(FIELDS[1:], [*FIELDS[1:], NOTE])
+    d.new.do(action(lambda s, x: s.update(a=x, b=[x], c=[x])), gift := d.two("ann", 0, "gift"))
+
+    def renew(items):
+        del items["a"], items["b"][0]
+        items["a"] = items["c"][0] = d.one("ann", 0)
+        items["b"].append(d.one("ann", 0))
+        return items
+
+    assert d.new.do(action(renew)) == {"a": d.two("ann", 0), "b": [d.two("ann", 0)], "c": [gift]}
 
 
 @pytest.mark.parametrize(
@@ -124,7 +161,6 @@ def test_a_new_record_takes_nothing_from_another_and_a_doubt_is_refused():
     [
         lambda it: it.get("a"),
         lambda it: it.local.get("a"),
-        lambda it: it.get("a", copies=True),
         lambda it: it.do(action(lambda s: s["a"].append(replace(s["a"][0], id=9)) or s["a"])),
     ],
 )

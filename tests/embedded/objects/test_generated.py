@@ -282,14 +282,17 @@ ACTIONS = ["save", "copy", "stale", "set", "reset", "bump", "replace", "swap", "
 )  # fmt: skip
 def test_two_versions_lose_no_field(library, slots, place, added, is_renamed, steps):
     hint, factory, special = added
-    name = {"title": Annotated[str, concur.Formerly("name")]} if is_renamed else {"name": str}
-    one = record(library, "Item", {"name": str, "count": int}, slots=slots)
+    first_name = "id" if place is tuple else "name"  # the whole tuple is replaced
+    name = (
+        {"title": Annotated[str, concur.Formerly(first_name)]} if is_renamed else {first_name: str}
+    )
+    one = record(library, "Item", {first_name: str, "count": int}, slots=slots)
     two = record(
         library, "Item", {**name, "count": int, "more": hint}, {"more": factory}, slots=slots
     )
     replica = Replica({"it": (first := shop(one, place))})
     old = Blocking(Objects(replica, {"it": first})["it"])
-    old.fill([one(name="a", count=0), one(name="b", count=0)])
+    old.fill([one(**{first_name: label}, count=0) for label in "ab"])
     replica.restart({"it": shop(two, place, version=2, previous=first)})
     new = replica["it"]
     model = [[label, 0, new.get(at).more] for at, label in enumerate("ab")]
@@ -312,6 +315,74 @@ def test_two_versions_lose_no_field(library, slots, place, added, is_renamed, st
             wait(replica.objects.upgrade("it", 2))
         model[at][1] += action in ("save", "copy", "stale", "bump", "replace")
         assert [[*new.get(i).fields().values()] for i in (0, 1)] == model
-        assert [old.get(i) for i in (0, 1)] == [one(name=x[0], count=x[1]) for x in model]
+        assert [old.get(i) for i in (0, 1)] == [
+            one(**{first_name: x[0]}, count=x[1]) for x in model
+        ]
+    assert replay({}, replica.log) == replica.snapshot()
+    stop_replicas()
+
+
+def rewritten(item, how, number):
+    """Return a copy of `item`, or that or `item` itself with the first field `number`."""
+    first = next(iter(item.fields()))
+    if how == "renumber":
+        assign(item, first, number)
+        return item
+    return item.but(**{first: number}) if how == "rebuild" else copy.deepcopy(item)
+
+
+def registry(item, **options):
+    def save(self, keys: list[int], value: item):
+        self.items.update(dict.fromkeys(keys, value))
+
+    def rewrite(self, source: int, keys: list[int], how: str, number: int):
+        read = self.items.pop(source) if how == "renumber" else self.items[source]
+        self.save(keys, rewritten(read, how, number))
+
+    members = {"save": concur.command(save), "rewrite": concur.command(rewrite), "items": {}}
+    members["all"] = concur.query(lambda self: self.items)
+    return replicated({"items": dict[int, item]}, members, **options)
+
+
+KEY = st.integers(0, 2)
+WRITES = st.tuples(
+    st.sampled_from(["new program", "old program", "method"]),
+    st.sampled_from(["copy", "rebuild", "renumber"]),
+    KEY,
+    st.lists(KEY, min_size=1, max_size=2),
+    KEY,
+)
+
+
+@generated
+@given(LIBRARIES, st.booleans(), st.booleans(), st.lists(WRITES, min_size=2, max_size=8))
+def test_no_record_gets_a_value_of_another_key_or_id(library, has_id, is_upgraded, writes):
+    name = "id" if has_id else "number"
+    one = record(library, "Item", {name: int, "owner": str})
+    two = record(library, "Item", {name: int, "owner": str, "more": int}, {"more": int})
+    replica = Replica({"it": (first := registry(one))})
+    replica.restart({"it": registry(two, version=2, previous=first)})
+    old, new = Blocking(Objects(replica, {"it": first})["it"]), replica["it"]
+    if is_upgraded:
+        wait(replica.objects.upgrade("it", 2))
+    model = {}  # the id and the added field under each key
+    for serial, (writer, how, source, keys, number) in enumerate(writes, 1):
+        if writer == "new program" or source not in model:
+            new.save(keys, two(**{name: number}, owner="ann", more=serial))
+            model |= dict.fromkeys(keys, (number, serial))
+            continue
+        number = model[source][0] if how == "copy" else number
+        if how == "renumber" and (not has_id or number == model[source][0]):
+            how = "rebuild"  # or else it is the record itself that moves
+        if writer == "method" and not is_upgraded:
+            old.rewrite(source, keys, how, number)
+            if how == "renumber":
+                del model[source]
+        else:
+            old.save(keys, rewritten(old.all()[source], how, number))
+        for key in keys:
+            was, more = model.get(key, (number, 0))
+            model[key] = number, 0 if has_id and was != number else more
+        assert {key: (getattr(x, name), x.more) for key, x in new.all().items()} == model
     assert replay({}, replica.log) == replica.snapshot()
     stop_replicas()

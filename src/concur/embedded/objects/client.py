@@ -2,14 +2,14 @@
 
 import builtins
 import weakref
-from collections import ChainMap, OrderedDict, deque
-from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from collections import deque
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import Any
 
 from concur._codec.leaves import LEAVES, Unfit
 from concur.embedded.connection import Connection
-from concur.embedded.objects import copies, defaults, execution, stored
+from concur.embedded.objects import defaults, execution, stored
 from concur.embedded.objects.caller import Route
 from concur.embedded.objects.code import NAME_LENGTH_MAX, Code, versions_of
 from concur.embedded.objects.refusals import refusal
@@ -21,8 +21,6 @@ from concur.errors import BadInput, ConcurError, DefiniteError, between, whole
 
 NOTES_MAX = 10_000
 """How many results without weak references keep the fields that their class lacks."""
-TRACES_MAX = 4096
-"""How many fields of the latest such results identify the copies that a program makes."""
 OFFERS_MAX = 8
 
 
@@ -179,16 +177,14 @@ _LENIENT = Schema(lenient=True, extended=True)
 """Its notes are those of the results that differed from this program's classes."""
 _NO_KEYWORDS = stored.StoredDict(False)
 _pinned: deque[Any] = deque()
-_by_trace: OrderedDict[int, Note] = OrderedDict()
 
 
 def encode_arguments(where: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
     """Encode the arguments of a call. Raises CommandRefused if they cannot be sent."""
     schema = Schema.like(_LENIENT, notes=_LENIENT.notes)
     try:
-        data = _encoded(schema, args, kwargs)
-        if _by_trace and (copied := dict(_copies_in((args, kwargs)))):
-            data = _encoded(Schema.like(schema, notes=ChainMap(schema.notes, copied)), args, kwargs)
+        positional = tuple(schema.freeze_item(i, x, ANY, 0) for i, x in enumerate(args))
+        data = stored.encode((positional, schema.freeze(kwargs) if kwargs else _NO_KEYWORDS))
     except Unfit as error:
         raise refusal(TypeError, "TypeError", str(error.inside(f"{where}: arguments"))) from None
     if len(data) > VALUE_BYTES_MAX:
@@ -197,31 +193,9 @@ def encode_arguments(where: str, args: tuple[Any, ...], kwargs: dict[str, Any]) 
     return data
 
 
-def _encoded(schema: Schema, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
-    positional = tuple(schema.freeze_item(i, x, ANY, 0) for i, x in enumerate(args))
-    return stored.encode((positional, schema.freeze(kwargs) if kwargs else _NO_KEYWORDS))
-
-
-def _copies_in(arguments: Any) -> Iterator[tuple[int, Note]]:
-    """Yield the `id` of each copy of a recent result, with the note of that result."""
-    for value in copies.records_in(arguments):
-        notes = filter(None, map(_by_trace.get, copies.traces(value)))
-        ranked = {
-            copies.Likeness.of(value, note.instance): note
-            for note in notes
-            if type(note.instance) is type(value)
-        }
-        if ranked and max(ranked).is_copy:
-            yield id(value), ranked[max(ranked)]
-
-
 def _remember(note: Note) -> None:
     """Keep `note` while its instance lives, so that the instance can be sent back whole."""
     _LENIENT.notes[key := id(note.instance)] = note._replace(instance=None)
-    for trace in copies.traces(note.instance) if note.unknown else ():
-        _by_trace[trace] = note
-        if len(_by_trace) > TRACES_MAX:
-            _by_trace.popitem(last=False)
     try:
         weakref.finalize(note.instance, _LENIENT.notes.pop, key)
     except TypeError:

@@ -8,12 +8,13 @@ An offer is the encoding of (version, ((class, field, values), ...)).
 """
 
 from collections import defaultdict
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
+from concur._codec.records import record_class
 from concur.embedded.objects.code import Code
-from concur.embedded.objects.copies import fields_of, records_in
 from concur.embedded.objects.schema import Note, Schema
 from concur.embedded.objects.stored import decode, encode
 
@@ -51,8 +52,8 @@ def added(code: Code, offered: bytes) -> list[Any]:
 def settle(schema: Schema, fields: list[Any], result: Any, is_query: bool) -> bool:
     """Give the `added` fields to the records in `result`. Return whether any lacked one."""
     notes, needs, is_short = schema.notes, [], False
-    returned = [notes.setdefault(id(each), Note(each)) for each in records_in(result)]
-    twins = defaultdict(list)  # a stored record and its copies
+    returned = [notes.setdefault(id(each), Note(each)) for each in _records_in(result)]
+    twins = defaultdict(list)  # a stored record and its other readings
     for key, note in notes.items():
         twins[id(note.node or note.instance)].append(key)
     for kind, name, values in fields:
@@ -61,7 +62,7 @@ def settle(schema: Schema, fields: list[Any], result: Any, is_query: bool) -> bo
             for note in returned
             if type(note.instance).__name__ == kind
             and (note.node or not is_query)
-            and name not in (*note.unknown, *fields_of(note.instance))
+            and name not in dict(schema.freeze(note.instance).fields)
         }
         for record, value in zip(filter(lacking.__contains__, twins), values, strict=False):
             for key in twins[record]:
@@ -72,3 +73,12 @@ def settle(schema: Schema, fields: list[Any], result: Any, is_query: bool) -> bo
     if is_short:
         raise NeedsDefaults(encode(tuple(needs)))
     return bool(needs)
+
+
+def _records_in(value: Any) -> Iterator[Any]:
+    for each in (todo := [value]):
+        if record := record_class(each.__class__):
+            yield each
+            todo += record.values(each).values()
+        elif isinstance(each, list | tuple | set | frozenset | dict):
+            todo.extend(each.items() if isinstance(each, dict) else each)

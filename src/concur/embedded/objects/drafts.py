@@ -84,7 +84,7 @@ class Draft:
     _depth: int
     _live: dict[Any, Any]
     _base: Any  # the container that it was opened on, unless it was cleared since
-    _removed: dict[Any, None]  # the keys of `_base` that were removed
+    _removed: dict[Any, None]  # the keys of `_base`, or the positions, that were removed
     _keys: dict[int, tuple[Any, Any]]  # (stored key, the method's object), by the `id` of either
 
     def __new__(cls, items: Iterable[Any] = ()) -> Any:
@@ -177,6 +177,7 @@ class DraftList(Draft, MutableSequence[Any]):
         end = start if position - start < last - position else last
         self._shift(position - start, end - start)
         self._live.pop(end, None)
+        self._removed[end] = None
         self._node = StoredList(items.remove(end), start + (end == start))
 
     def insert(self, index: int, value: Any) -> None:
@@ -283,7 +284,7 @@ class _Keyed(Draft):
 
     def _stored(self, key: Any) -> Any:
         (key,) = {key}  # raises the usual TypeError for an unhashable key
-        return checked_key(self._schema.freeze(key, ANY, self._depth + 1))
+        return self._schema.stored_key(key, ANY, self._depth)
 
     def _find(self, key: Any) -> Any:
         """Return the entry of `key`, or None."""
@@ -331,10 +332,6 @@ class _Keyed(Draft):
         ):
             self._keys[id(stored)] = self._keys[id(key)] = stored, key
         return key
-
-    def _live_keys(self) -> list[Any]:
-        """Return the keys with records that the method has had, unless it has removed them."""
-        return [key for n, (was, key) in self._keys.items() if n == id(was) and self._entry(was)]
 
     def _changed_keys(self) -> dict[Any, Any]:
         """Return the new stored form of each key that the method has changed in place."""
@@ -597,6 +594,7 @@ def ordered_set(items: list[Any], schema: "Schema", order: Any = list) -> DraftS
         raise Unfit(EQUAL_FIELDS)
     node = StoredDict.of(True, [(key, None) for key in order(members)])
     draft = DraftSet._open(node, schema, (ANY, ANY), 0)
+    draft._base = None
     for pair in members.items():
         draft._key(*pair)
     return draft

@@ -24,9 +24,8 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from concur._codec.leaves import Unfit
-from concur.embedded.objects import defaults, layout, stored, typed_dicts, versions
+from concur.embedded.objects import defaults, layout, stored
 from concur.embedded.objects.code import Code, Method, versions_of
-from concur.embedded.objects.copies import Sources
 from concur.embedded.objects.requests import VALUE_BYTES_MAX, ObjectHead, ObjectRequest
 from concur.embedded.objects.schema import Schema
 from concur.embedded.objects.state import (
@@ -39,6 +38,7 @@ from concur.embedded.objects.state import (
     Result,
     committed,
 )
+from concur.embedded.objects.versions import Inheritance
 from concur.errors import DefiniteError
 from concur.machines.base import MachineCommand, RolledBack
 from concur.values import Map
@@ -407,38 +407,27 @@ def run_method(
     sent, added = stored.decode(arguments), defaults.added(code, offer) if offer else []
     for kind, *_ in added:
         schema.widen(kind)
-    # A caller of an earlier version omits fields. The first run shows which stored records its
-    # arguments replace, and the second gets the omitted fields from those.
-    for _ in range(2):
+    heir = None
+    while True:  # at most twice; see `Inheritance`
         args, kwargs = _arguments(schema, method, where, sent)
-        schema.thawed = {}  # the dicts among the arguments are new
-        given, completed = list(schema.notes.values()), len(schema.completions)
+        given = list(schema.notes.values())
+        schema.given, schema.thawed = {id(note.node) for note in given}, {}
+        if not (heir or method.read_only) and (
+            schema.wider or code.has_typed_dicts or (given and any(x.filled for x in given))
+        ):
+            heir = Inheritance(schema, given)
         target = _open(code, old.fields, schema)
         returned = invoke(getattr(code.cls, called), target, *args, **kwargs)
-        result, changes = _outcome(code, schema, old, where, target, returned)
+        result, changes = _outcome(code, schema, old, where, target, returned, heir)
         if changes and method.read_only:
             problem = f"{where} is a query but changed {min(changes)}, expected @concur.command"
             raise TypeError(problem)
-        if schema.wider or (given and any(note.filled for note in given)):
-            sources = Sources(schema, {id(note.node) for note in given}, vars(target))
-            for name, value in () if method.read_only else vars(target).items():
-                versions.inherit(schema, value, old.fields.get(name), sources)
-            versions.inherit(schema, returned, None, sources)
-            result, changes = _outcome(code, schema, old, where, target, returned)
-        if code.has_typed_dicts and changes:
-            nodes, schema.kept_keys = {id(note.node) for note in given}, {}
-            for name in changes:
-                value, shape = vars(target)[name], code.fields[name]
-                typed_dicts.inherit(schema, value, old.fields.get(name), shape, nodes)
-            if any(schema.kept_keys.values()):
-                result, changes = _outcome(code, schema, old, where, target, returned)
-        if len(schema.completions) == completed:
+        if heir is None or heir.is_second_run or not schema.completions:
             break
-        schema.notes, schema.kept_keys = {}, {}
-    else:
-        raise TypeError(f"{where} would erase fields that this program lacks; upgrade the program")
+        heir.is_second_run, schema.notes = True, {}
     if added and defaults.settle(schema, added, returned, method.read_only):
-        result, changes = _outcome(code, schema, old, where, target, returned)
+        schema.amended = {}
+        result, changes = _outcome(code, schema, old, where, target, returned, heir)
     fields = old.fields
     for name, value in changes.items():
         fields = fields.put(name, value)
@@ -460,20 +449,36 @@ def _arguments(schema: Schema, method: Method, where: str, sent: Any) -> tuple[A
 
 
 def _outcome(
-    code: Code, schema: Schema, old: Instance, where: str, target: Any, returned: Any
+    code: Code,
+    schema: Schema,
+    old: Instance,
+    where: str,
+    target: Any,
+    returned: Any,
+    heir: Inheritance | None,
 ) -> tuple[bytes, dict[str, Any]]:
     """Return the encoded result of a method, and the fields of `target` that it has changed."""
+    result = _result(schema, where, returned)
+    count = len(schema.sources)
+    fields = _freeze(code, schema, target, old.release.name)
+    if heir and heir.follow_arguments([*schema.sources.values()][count:]):
+        fields = _freeze(code, schema, target, old.release.name)
+    changes = {
+        name: heir.merged(value, was, code.fields[name]) if heir else value
+        for name, value in fields.items()
+        if not stored.unchanged(value, was := old.fields.get(name, code.defaults[name]))
+    }
+    return _result(schema, where, returned) if schema.amended else result, changes
+
+
+def _result(schema: Schema, where: str, returned: Any) -> bytes:
     try:
         result = stored.encode(schema.freeze(returned))
     except Unfit as error:
         raise error.inside(f"{where}: result") from None
     if len(result) > VALUE_BYTES_MAX:
         raise ValueError(f"{where}: result of {len(result)} bytes, expected at most 4 MiB")
-    return result, {
-        name: value
-        for name, value in _freeze(code, schema, target, old.release.name).items()
-        if not stored.unchanged(value, old.fields.get(name, code.defaults[name]))
-    }
+    return result
 
 
 def _freeze(code: Code, schema: Schema, target: Any, name: str) -> dict[str, Any]:

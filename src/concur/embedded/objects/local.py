@@ -53,6 +53,9 @@ class _Linking(Schema):
                 self.held[id(node)] = value, node
         return self._linked(value, node)
 
+    def amend(self, node: Any, amended: Any) -> Any:
+        return self._linked(node, super().amend(node, amended))
+
     def open(self, node: Any, shape: Shape, depth: int) -> Any:
         return self._linked(node, super().open(node, shape, depth))
 

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, Self
 from zoneinfo import ZoneInfo
 
 from concur._codec.leaves import LEAVES, PARSERS, STORABLE, Unfit, is_textual, with_standard_zone
+from concur._codec.pairing import KEYS
 from concur._codec.records import Model, RecordClass, record_class
 from concur._codec.restoring import check_derived, check_discarded
 from concur.embedded.objects import derived, texts
@@ -84,7 +85,7 @@ class Note(NamedTuple):
     """
 
     instance: Any
-    node: Record | None = None
+    node: Any = None
     unknown: Mapping[str, Any] = {}
     filled: Mapping[str, bytes] = {}
     derived: Mapping[str, Any] = {}
@@ -109,8 +110,9 @@ class Schema:
     cluster that `is_mixed`, nothing is stored that an earlier release could not evaluate.
     `notes` is by the `id` of instances, and `wider` names the classes that have unknown fields.
     `completions` has, by the `id` of an argument's node, stored fields that its caller lacks.
-    `kept_keys` has, by the `id` of a new dict, stored items that its TypedDict does not declare.
-    `thawed` has, by `id`, each plain dict that a call has read, with its stored form.
+    `given` has the `id` of those nodes, and `thawed` each plain dict that was read, with its node.
+    `sources` has, by `id`, each written record or container with the value that it was made from.
+    `amended` has, by the `id` of such a value, its node with the fields that it has inherited.
     """
 
     classes: dict[str, Any] = dataclasses.field(default_factory=dict)
@@ -124,7 +126,9 @@ class Schema:
     notes: dict[int, Note] = dataclasses.field(default_factory=dict)
     wider: frozenset[str] = frozenset()
     completions: dict[int, dict[str, Any]] = dataclasses.field(default_factory=dict)
-    kept_keys: dict[int, dict[Any, Any]] = dataclasses.field(default_factory=dict)
+    given: Collection[int] = ()
+    sources: dict[int, tuple[Any, Any]] = dataclasses.field(default_factory=dict)
+    amended: dict[int, Any] = dataclasses.field(default_factory=dict)
     thawed: dict[int, tuple[Any, StoredDict]] = dataclasses.field(default_factory=dict)
     _in_model: bool = False
 
@@ -132,8 +136,32 @@ class Schema:
     def like(cls, schema: "Schema", **changes: Any) -> Self:
         """Return a copy of `schema` for one call."""
         copy = object.__new__(cls)
-        copy.__dict__ = {**vars(schema), "notes": {}, "completions": {}, "thawed": {}, **changes}
+        copy.__dict__ = vars(schema).copy()
+        copy.notes, copy.completions, copy.thawed = {}, {}, {}
+        copy.sources, copy.amended = {}, {}
+        copy.__dict__.update(changes)
         return copy
+
+    def note_of(self, node: Any) -> Note:
+        """Return the note of the instance that was written as `node`."""
+        return self.notes.get(id(self.sources.get(id(node), (node, None))[1]), _NO_NOTE)
+
+    def read_from(self, node: Any) -> Any:
+        """Return the stored value that the call has read and then written as `node`, or None."""
+        if id(node) not in self.sources:  # the call has left it as it was
+            return node
+        _, value = self.sources[id(node)]
+        if isinstance(value, Draft):
+            return value._base
+        read = self.thawed[id(value)][1] if id(value) in self.thawed else self.note_of(node).node
+        return None if id(read) in self.given else read
+
+    def amend(self, node: Any, amended: Any) -> Any:
+        """Let `amended` stand for the written `node` in patches and in the result. Return it."""
+        self.amended[id(self.sources[id(node)][1])] = amended
+        if self.origins and (origin := self.origins.get(id(node))):
+            self.origins[id(amended)] = origin._replace(node=amended)
+        return amended
 
     def widen(self, name: str) -> None:
         """Note that records of the class `name` may have unknown fields, which `==` ignores."""
@@ -214,6 +242,14 @@ class Schema:
             if not (shape.options is None or kind in shape.options or self.fits(value, shape)):
                 raise Unfit(f"{value!r:.40}, expected {shape.text}")
             return _scalar(value, kind, self.extended and not self.is_mixed)
+        if self.amended and id(value) in self.amended:
+            return self.amended[id(value)]
+        node = self._freeze_composite(value, kind, shape, depth)
+        if self.origins is not None:
+            self.sources[id(node)] = node, value
+        return node
+
+    def _freeze_composite(self, value: Any, kind: Any, shape: Shape, depth: int) -> Any:
         if depth >= DEPTH_MAX:
             raise Unfit(f"nested more than {DEPTH_MAX} levels deep, or contains itself")
         if isinstance(value, Draft):
@@ -256,8 +292,6 @@ class Schema:
             keys = sorted_keys(keys) if type(value) is set or self._in_model else keys
             return StoredDict.of(True, [(key, None) for key in keys])
         values = [self.freeze_item(key, x, items[1].at(key), depth) for key, x in value.items()]
-        if self.kept_keys and (kept := self.kept_keys.get(id(value))):
-            keys, values = [*keys, *kept], [*values, *kept.values()]
         return StoredDict.of(False, zip(keys, values, strict=True))
 
     def freeze_item(self, key: Any, value: Any, shape: Shape, depth: int) -> Any:
@@ -270,9 +304,16 @@ class Schema:
     def freeze_key(self, key: Any, shape: Shape, depth: int) -> Any:
         """Freeze a key or a member of a container that is at `depth`."""
         try:
-            return checked_key(self.freeze(key, shape, depth + 1))
+            return self.stored_key(key, shape, depth)
         except Unfit as error:
             raise Unfit(f"key or member {error}") from None
+
+    def stored_key(self, key: Any, shape: Shape, depth: int) -> Any:
+        """Like `freeze_key`, but an error does not say that it is about a key."""
+        node = self.freeze(key, shape, depth + 1)
+        if type(node) not in LEAVES and (checked := checked_key(node)) is not node:
+            self.sources[id(node := checked)] = checked, key
+        return node
 
     def freeze_fields(
         self, values: Mapping[str, Any], shapes: Mapping[str, Shape], depth: int
@@ -339,8 +380,8 @@ class Schema:
             self.widen(name)
         node = Record(name, (*fields.items(), *unknown.items()))
         self._check_attributes(value, record, node, note)
-        is_same = type(record) is Model and note.node and encode(note.node) == encode(node)
-        return note.node if is_same and note.node else node
+        is_stored_model = type(record) is Model and note.node and id(note.node) not in self.given
+        return note.node if is_stored_model and encode(note.node) == encode(node) else node
 
     def _check_attributes(self, value: Any, record: RecordClass, node: Record, note: Note) -> None:
         """Raise Unfit if `value` has a changed attribute that a read of `node` would not give."""
@@ -512,7 +553,12 @@ def _by_stored_name(record: RecordClass, values: dict[str, Any]) -> dict[str, An
 
 def _as_sent(record: RecordClass, fields: dict[str, Any], note: Note) -> tuple[Any, ...]:
     """Return the fields of an argument. What the caller has not chosen goes back as it came."""
-    came, carried = dict(note.node.fields if note.node else ()), dict(note.unknown)
+    if note.node is None:
+        return tuple(fields.items())
+    came, carried = dict(note.node.fields), dict(note.unknown)
+    key = next((name for name in KEYS if name in came and name in fields), None)
+    if key and bare(came[key]) not in (None, bare(fields[key])):
+        carried = {}  # they belong to another id
     for field in record.fields.values() if note.filled else ():
         if note.filled.get(name := field.stored) == encode(bare(fields[name])):
             if name in came:

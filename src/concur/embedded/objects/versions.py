@@ -1,152 +1,295 @@
 """Keep the fields that only one version of a record's class has, while two versions are in use.
 
-An instance carries the stored fields that its class lacks in its `Note`. A new instance has none,
-so it inherits them from its source (`copies`), or from the record that it replaces.
+An instance that was read carries its own, in its `Note`. Any other record or TypedDict takes those
+of the one that it replaces, and of the argument with its id. No field passes to another id. This
+works on stored values, so an instance that a method puts in two places moves nothing between them.
 """
 
+from collections import Counter, defaultdict
 from collections.abc import Iterable
-from itertools import zip_longest
+from functools import lru_cache, reduce
+from itertools import islice
 from typing import Any
 
-from concur._codec.leaves import LEAVES, Unfit
+from concur._codec.leaves import Unfit
 from concur._codec.pairing import KEYS, Traits, pair
-from concur._codec.records import record_class
-from concur.embedded.objects.copies import Sources, identity
-from concur.embedded.objects.drafts import Draft, DraftDict, DraftList, DraftSet
+from concur._internal.loggers import get_logger
+from concur.embedded.objects.changes import Origin
+from concur.embedded.objects.drafts import sorted_keys
 from concur.embedded.objects.schema import Note, Schema
+from concur.embedded.objects.shapes import ANY, Shape
 from concur.embedded.objects.stored import (
     FROZENSET,
+    UNSET,
     Record,
     StoredDict,
     StoredList,
     bare,
+    decode,
     encode,
     is_unset,
+    unchanged,
 )
 
 
-def inherit(schema: Schema, value: Any, old: Any, sources: Sources) -> None:
-    """Give the records in `value`, which replaces `old`, the fields that the method does not know.
+class Inheritance:
+    """Completes what one call has written. `arguments` has the notes of the records that it got.
 
-    Those that only its caller does not know go to `Schema.completions`. `value` must be storable.
+    A caller of an earlier version omits fields that the method knows. The first run shows which
+    records its arguments replace, and fills `Schema.completions` from those for a second run.
     """
-    if type(value) in LEAVES:
-        return
-    old = old.fields[0][1] if is_unset(old) else old
-    if record := record_class(value.__class__):
-        note = schema.notes.get(id(value), Note(value))
-        old = old if _continues(schema, note, old) else None
-        if not note.node and (source := sources.find(value, old)):
-            note = schema.notes[id(value)] = source._replace(instance=value, derived={})
-        if note.node and id(note.node) not in sources.given:
-            old = note.node  # a stored record keeps its own, wherever it goes
-        elif old:
-            _inherit_fields(schema, note, old)
-        before = dict(old.fields) if old else {}
-        pairs: Any = [(getattr(value, k), before.get(f.stored)) for k, f in record.fields.items()]
-    else:
-        pairs = _keys(schema, value, old) + replacements(schema, value, old)
-    for item, replaced in pairs:
-        inherit(schema, item, replaced, sources)
+
+    def __init__(self, schema: Schema, arguments: Iterable[Note]) -> None:
+        self.is_second_run = False
+        self._schema, self._origins = schema, {} if schema.origins is None else schema.origins
+        self._first_results: set[tuple[int, str, bytes]] = set()
+        self._arguments = {id(note.node): note for note in arguments}
+        self._omitted: dict[str, dict[str, bytes]] = defaultdict(dict)
+        for note in self._arguments.values():
+            self._omitted[note.node.kind] |= note.filled
+
+    def follow_arguments(self, written: list[tuple[Any, Any]]) -> bool:
+        """Let a new record stand for the one argument with its id, unless that was stored too.
+
+        `written` has the `Schema.sources` of the new state. Returns whether any record changed.
+        """
+        kept = {id(self._schema.note_of(node).node) for node, _ in written}
+        dropped = [note for note in self._schema.notes.values() if id(note.node) not in kept]
+        self._dropped_kinds = {note.node.kind for note in dropped if note.node and note.unknown}
+        self._unstored: dict[Any, list[Note]] = defaultdict(list)
+        for number, note in self._arguments.items():
+            if number not in kept:
+                self._unstored[note.node.kind, self._id(note.node)].append(note)
+        count = len(notes := self._schema.notes)
+        for node, value in written if self._unstored else ():
+            key = self._id(node)
+            if key is not None and len(found := self._unstored[node.kind, key]) == 1:
+                notes.setdefault(id(value), found[0]._replace(instance=value, derived={}))
+        return len(notes) > count
+
+    def merged(self, new: Any, old: Any, shape: Shape) -> Any:
+        """Return the stored value `new`, which replaces `old`, with the fields that it inherits."""
+        schema = self._schema
+        old = old.fields[0][1] if is_unset(old) else old
+        if is_unset(new):
+            return Record(UNSET, (("value", self.merged(new.fields[0][1], old, shape)),))
+        if type(new) is tuple:
+            return self._tuple(new, old if type(old) in (tuple, StoredList) else (), shape)
+        if (read := schema.read_from(new)) is new:
+            return new
+        if type(read) is Record and self._id(read) not in (None, self._id(new)):
+            read = None
+        if read is not None:
+            old = read
+        elif not self._continues(new, old, shape):
+            old = None
+        if type(new) is StoredList:
+            node = self._list(new, old or StoredList(), (shape.items(list) or (ANY,))[0])
+        elif type(new) is StoredDict:
+            node = self._dict(new, old or StoredDict(new.is_set), _values(shape), read is None)
+        elif new.kind == FROZENSET:
+            members = self._members(new.fields[0][1], _fields(old).get("members", ()), True)
+            node = Record(FROZENSET, (("members", tuple(sorted_keys(members))),))
+        elif type(new) is Record and new.kind in schema.fields:
+            node = self._record(new, _fields(old), read is None)
+        else:
+            return new
+        return new if unchanged(node, new) else schema.amend(new, node)
+
+    def _id(self, node: Any, shape: Shape = ANY) -> Any:
+        """Return the id of a record or a TypedDict, among the fields that the writer knows."""
+        fields = self._known(node, shape)
+        return next((bare(fields[key]) for key in KEYS if key in fields), None)
+
+    def _known(self, node: Any, shape: Shape) -> dict[str, Any]:
+        """Return the fields that both the method and its caller know."""
+        if type(node) is Record:
+            names = self._schema.fields.get(node.kind, {}).keys() - self._omitted[node.kind].keys()
+        else:
+            names = set(_values(shape).by_key or ())
+        fields = _fields(node) if names else {}
+        return {name: fields[name] for name in sorted(names) if name in fields}
+
+    def _continues(self, new: Any, old: Any, shape: Shape) -> bool:
+        if type(new) is not type(old) or (type(new) is Record and new.kind != old.kind):
+            return False
+        return bool(self._id(new, shape) == self._id(old, shape))
+
+    def _record(self, new: Record, before: dict[str, Any], is_new: bool) -> Record:
+        shapes, note = self._schema.fields[new.kind], self._schema.note_of(new)
+        fields = {k: self.merged(x, before.get(k), shapes.get(k, ANY)) for k, x in new.fields}
+        if not is_new:
+            return Record(new.kind, tuple(fields.items()))
+        key, argument = self._id(new), self._arguments.get(id(note.node))
+        if note.node and self._id(note.node) not in (None, key):
+            for name in note.unknown.keys() & (note.carried if argument else fields):
+                del fields[name]
+        if not note.node and len(found := self._unstored[new.kind, key]) == 1:
+            argument = found[0]  # a second run shows whether `new` was made from it
+        if not note.node and new.kind in self._dropped_kinds and (argument or not before):
+            _warn_once(new.kind)
+        if argument:
+            for name in sorted(argument.filled.keys() - _stated(argument, key, before)):
+                fields[name] = self._completed(argument, name, fields[name], before)
+        if not self._schema.record(new.kind).is_open:
+            stated = _stated(note, key, before) if argument else ()
+            fields |= {k: x for k, x in before.items() if k not in shapes and k not in stated}
+        return Record(new.kind, tuple(fields.items()))
+
+    def _completed(self, argument: Note, name: str, value: Any, before: dict[str, Any]) -> Any:
+        """Return the field `name`, which `argument` omits, of a record that replaces `before`."""
+        number, completions = id(argument.node), self._schema.completions
+        own = before.get(name, decode(argument.filled[name]))
+        if not self.is_second_run:
+            self._first_results.add((number, name, _bytes(value)))
+            if _bytes(own) != argument.filled[name]:
+                completions.setdefault(number, {}).setdefault(name, own)
+            return value
+        given = completions.get(number, {}).get(name, own)
+        if (number, name, _bytes(value)) in self._first_results or _bytes(given) == _bytes(own):
+            return value
+        if _bytes(value) == _bytes(given):  # the method passed on what belongs to another place
+            return own
+        if name in before:
+            raise Unfit(
+                f"a {argument.node.kind} without {name} replaces two that differ in it; "
+                "upgrade the calling program"
+            )
+        return value
+
+    def _dict(self, new: StoredDict, old: StoredDict, values: Shape, is_new: bool) -> Any:
+        origin, node = self._origins.get(id(new)), new
+        for key in origin.touched if origin else new.entries:
+            item, shape = new.entries[key].value, values.at(key)
+            is_deleted = origin and key in origin.removed and self._id(item, shape) is None
+            was = old.entries[key].value if key in old.entries and not is_deleted else None
+            if not unchanged(merged := self.merged(item, was, shape), item):
+                node = node.put(key, merged)
+        for entry in old.walk() if is_new and values.by_key is not None else ():
+            if entry.key not in (values.by_key or ()) and entry.key not in new.entries:
+                node = node.put(entry.key, entry.value)
+        return self._keys(node, old, origin)
+
+    def _keys(self, new: StoredDict, old: StoredDict, origin: Origin | None) -> StoredDict:
+        """Complete the records among the added keys, which are the last ones."""
+        dropped = origin.removed if origin else old.entries
+        count = len(new.entries) - len(old.entries) + len(dropped)
+        keys = [entry.key for entry in islice(new.walk(backwards=True), count)][::-1]
+        merged = self._members(keys, dropped, origin is None)
+        if all(map(unchanged, merged, keys)):
+            return new
+        node = reduce(StoredDict.remove, keys, new)
+        for key, was in zip(merged, keys, strict=True):
+            node = node.put(bare(key), new.entries[was].value)
+        return node
+
+    def _members(self, items: Any, dropped: Iterable[Any], is_whole: bool) -> list[Any]:
+        found = self._paired(dict(enumerate(items)), dict(enumerate(dropped)), ANY, is_whole)
+        return [self.merged(each, found.get(at), ANY) for at, each in enumerate(items)]
+
+    def _list(self, new: StoredList, old: StoredList, shape: Shape) -> Any:
+        if origin := self._origins.get(id(new)):
+            written = {at: new.items[at] for at in origin.touched}
+            dropped = {at: old.items[at] for at in (*written, *origin.removed) if at in old.items}
+            is_in_place = not origin.removed and len(new.items) == len(old.items)
+            found = self._paired(written, dropped, shape, by_index=is_in_place)
+        else:
+            written = dict(enumerate(new, new.start))
+            found = self._paired(written, dict(enumerate(old)), shape, is_whole=True)
+        items = new.items
+        for at, item in written.items():
+            if not unchanged(merged := self.merged(item, found.get(at), shape), item):
+                items = items.put(at, merged)
+        return new if items is new.items else StoredList(items, new.start)
+
+    def _tuple(self, new: tuple[Any, ...], old: Iterable[Any], shape: Shape) -> tuple[Any, ...]:
+        shapes = shape.of_tuple(len(new)) or (ANY,) * len(new)
+        is_row = shape.items(tuple) is None or len({*map(type, new)}) > 1
+        each = ANY if is_row or not new else shapes[0]
+        found = self._paired(dict(enumerate(new)), dict(enumerate(old)), each, not is_row, is_row)
+        return tuple(self.merged(x, found.get(at), shapes[at]) for at, x in enumerate(new))
+
+    def _paired(
+        self,
+        written: dict[int, Any],
+        dropped: dict[int, Any],
+        shape: Shape,
+        is_whole: bool = False,
+        by_index: bool = False,
+    ) -> dict[int, Any]:
+        """Return, by position, the `dropped` item that each `written` one continues.
+
+        Items pair by their ids, and else `by_index`. If the method has replaced a collection that
+        `is_whole`, they pair as in a typed write, which raises Unfit rather than guess.
+        """
+        read = {at: self._schema.read_from(x) for at, x in written.items()}
+        moved = set(map(id, read.values()))
+        written = {at: x for at, x in written.items() if read[at] is None}
+        dropped = {at: x for at, x in dropped.items() if id(x) not in moved}
+        if is_whole and (found := self._paired_whole(written, dropped.values(), shape)):
+            return found
+        ids = [self._id(each, shape) for each in dropped.values()]
+        by_id, counts = dict(zip(ids, dropped.values(), strict=True)), Counter(ids)
+        found = dict(dropped) if by_index else {}
+        for at, item in written.items():
+            if (key := self._id(item, shape)) is not None and counts[key] == 1:
+                found[at] = by_id[key]
+        return found
+
+    def _paired_whole(
+        self, written: dict[int, Any], dropped: Iterable[Any], shape: Shape
+    ) -> dict[int, Any]:
+        def traits(node: Any) -> Traits:
+            content = _bytes(tuple(self._known(node, shape).items()))
+            return Traits(encode(node), content, self._id(node, shape))
+
+        def has_more(node: Any) -> bool:
+            known, defaults = self._known(node, shape), self._omitted[getattr(node, "kind", "")]
+            others = {k: x for k, x in _fields(node).items() if k not in known}
+            return any(_bytes(x) != defaults.get(k) for k, x in others.items())
+
+        places = [at for at, each in written.items() if self._known(each, shape)]
+        news, olds = [written[at] for at in places], [x for x in dropped if self._known(x, shape)]
+        try:
+            pairs = pair([*map(traits, news)], [*map(traits, olds)])
+        except Unfit:
+            complete = sum(has_more(x) or bool(self._schema.note_of(x).carried) for x in news)
+            if complete < min(len(news), sum(map(has_more, olds))):
+                raise
+            return {}
+        return {places[at]: olds[was] for at, was in pairs.items()}
 
 
-def _continues(schema: Schema, note: Note, old: Any) -> bool:
-    """Return whether a record is a later state of `old`, whose place it takes."""
-    if type(old) is not Record or old.kind != type(note.instance).__name__:
-        return False
-    if old is note.node or not (dict(old.fields).keys() & KEYS or note.carried):
-        return True
-    return bool(_identity(schema.freeze(note.instance)) == _identity(old))
+def _stated(note: Note, key: Any, before: dict[str, Any]) -> set[str]:
+    """Return the fields of an argument that prevail over `before`, which has the same id `key`.
 
-
-def _inherit_fields(schema: Schema, note: Note, old: Record) -> None:
-    record, sent = schema.record(old.kind), dict(note.node.fields if note.node else ())
-    for name, kept in old.fields:
-        is_filled = name in note.filled and (name not in sent or name in note.carried)
-        if is_filled and encode(bare(kept)) != note.filled[name]:
-            first = schema.completions.setdefault(id(note.node), {}).setdefault(name, kept)
-            if encode(first) != encode(kept):
-                raise Unfit(f"a {old.kind} without {name} replaces two that differ in it")
-    if not record.is_open:
-        chosen = {k: x for k, x in note.unknown.items() if k not in note.carried}
-        unknown = {**note.unknown, **dict(old.fields[len(record.fields) :]), **chosen}
-        schema.notes[id(note.instance)] = note._replace(unknown=unknown)
-
-
-def _identity(node: Record) -> Any:
-    return identity(dict(bare(node.fields)))
-
-
-def _keys(schema: Schema, value: Any, old: Any) -> list[tuple[Any, Any]]:
-    """Like `replacements`, for the keys of a dict and the members of a set."""
-    if isinstance(value, DraftDict | DraftSet) and value._base is old is not None:
-        return _paired(schema, value._live_keys(), value._removed, False)
-    if not isinstance(value, dict | set | frozenset):
-        return []
-    if type(old) is Record and old.kind == FROZENSET:
-        return _paired(schema, [*value], old.fields[0][1], False)
-    return _paired(schema, [*value], old.entries if type(old) is StoredDict else (), False)
-
-
-def replacements(schema: Schema, value: Any, old: Any) -> list[tuple[Any, Any]]:
-    """Return the items of a container that a call has had, each with the one that it replaces."""
-    if isinstance(value, Draft) and value._base is not None:
-        old = value._base
-    if isinstance(value, dict):
-        items = (
-            value._live if type(value) is DraftDict else {schema.freeze(k): value[k] for k in value}
-        )
-        entries: Any = old.entries if type(old) is StoredDict else {}
-        return [(x, entries[k].value if k in entries else None) for k, x in items.items()]
-    if type(value) is DraftList and value._base is not None:
-        if value._node is old:  # only assigned by index
-            moved = {id(schema.notes.get(id(x), Note(x)).node) for x in value._live.values()}
-            places = [(x, old.items[at]) for at, x in value._live.items()]
-            return [(x, None if id(was) in moved else was) for x, was in places]
-        return _paired(schema, [*value._live.values()], displaced(value, old), False)
-    if type(value) is type(old) is tuple and len({*map(type, value)}) > 1:
-        return list(zip_longest(value, old))
-    if isinstance(value, list | tuple):
-        return _paired(schema, list(value), displaced(value, old), True)
-    return []
-
-
-def displaced(value: Any, old: Any) -> list[Any]:
-    """Return the stored items that the list or tuple `value` may have moved or dropped."""
-    if type(value) is not DraftList or value._base is None:
-        return list(old) if type(old) in (tuple, StoredList) else []
-    old, start, end = value._base, value._node.start, value._node.start + len(value)
-    left = {*value._live, *range(old.start, start), *range(end, old.start + len(old.items))}
-    return [old.items[at] for at in sorted(left) if at in old.items]
-
-
-def _paired(
-    schema: Schema, items: list[Any], stored: Iterable[Any], is_whole: bool
-) -> list[tuple[Any, Any]]:
-    """Pair items as typed writes do. Raises Unfit if that takes a guess, and the list `is_whole`.
-
-    Otherwise the method has added and removed items one by one, so an unpaired one is new.
+    What a caller has only carried is older than the stored record, if it was read from that one.
+    A caller does not say where it read, so without an id the first field must be unchanged.
     """
-    notes = [schema.notes.get(id(each), Note(each)) for each in items]
-    known = {id(note.node) for note in notes}
-    records = [each for each in stored if type(each) is Record and each.kind in schema.fields]
-    olds, kept = [each for each in records if id(each) not in known], set(map(id, records))
-    news = [x for x in notes if id(x.node) not in kept and record_class(x.instance.__class__)]
-    filled = {name: data for note in news for name, data in note.filled.items()}
+    sent = _fields(note.node)
+    first = next(iter(sent), "")
+    is_stale = key is not None or bare(sent.get(first)) == bare(before.get(first))
+    return set(sent).difference(note.carried if is_stale else ())
 
-    def traits(node: Record) -> Traits:
-        own = tuple(x for x in node.fields[: len(schema.fields[node.kind])] if x[0] not in filled)
-        return Traits(encode(node), encode(bare(own)), _identity(node))
 
-    def has_more(node: Record) -> bool:
-        is_wider = len(node.fields) > len(schema.fields[node.kind])
-        return is_wider or any(encode(x) != filled[k] for k, x in bare(node.fields) if k in filled)
+@lru_cache(256)
+def _warn_once(kind: str) -> None:
+    get_logger("concur.values").warning(
+        "a command dropped a %s with fields that the running version lacks, and stored a new one "
+        "without them; to keep them, store the instance itself, or call upgrade() first",
+        kind,
+    )
 
-    try:
-        found = pair([traits(schema.freeze(x.instance)) for x in news], [*map(traits, olds)])
-    except Unfit:
-        if is_whole and sum(map(has_more, olds)) > sum(bool(x.unknown or x.carried) for x in news):
-            raise
-        found = {}
-    replaced = {id(news[at].instance): olds[was] for at, was in found.items()}
-    return [(each, replaced.get(id(each))) for each in items]
+
+def _fields(node: Any) -> dict[Any, Any]:
+    if type(node) is StoredDict:
+        return {entry.key: entry.value for entry in node.walk()}
+    return dict(node.fields) if type(node) is Record else {}
+
+
+def _values(shape: Shape) -> Shape:
+    return (shape.items(dict) or (ANY, ANY))[1]
+
+
+def _bytes(node: Any) -> bytes:
+    return encode(bare(node))
