@@ -25,6 +25,7 @@ class UserV1(BaseModel):
     visits: int = 0
 
 
+@concur.Formerly("UserV1")
 class UserV2(BaseModel):
     name: str
     visits: int = 0

@@ -4,6 +4,7 @@ docs/reference/values.md states its rules. Start reading at `codec`.
 
 * A write copies a value into a tree (`trees`), fits that to its type (`plans`, `fitting`), adds the
   unknown fields of the stored value (`pairing`), and encodes it (`packing`).
-* A read decodes, fits, and builds instances (`records`, `restoring`).
+* A read decodes, fits, and builds instances (`building`, `records`, `restoring`), in a way that
+  depends on who wrote each record (`writers`).
 * A value that has exactly its declared types needs no tree (`quick`).
 """

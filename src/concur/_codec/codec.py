@@ -7,14 +7,16 @@ from typing import Any
 
 import msgspec
 
+from concur._codec.building import Builder
 from concur._codec.fitting import Fitter
 from concur._codec.leaves import Unfit, plain
-from concur._codec.packing import PLAIN, KeyPacker, Packer, Unpacker, stamped
-from concur._codec.pairing import counterparts, locate
+from concur._codec.packing import PLAIN, KeyPacker, Packer, Unpacker, mark_filled, stamped
+from concur._codec.pairing import counterparts, inherited, locate
 from concur._codec.plans import plan_of
 from concur._codec.quick import pack_exact, unpack_exact
 from concur._codec.records import Renamed
 from concur._codec.trees import Fields, flatten, known, records_in, remember
+from concur._codec.writers import Reading, class_name, warn_of_view, warn_once
 from concur._internal.inputs import DEPTH_MAX
 from concur._internal.nesting import on_any_stack
 from concur.errors import BadInput
@@ -46,7 +48,8 @@ class Written:
     """A checked copy of `value`, which must fit the type `kind`. Raises BadInput.
 
     Unless `is_new`, it may nest deeper than 100 levels, as values of release 0.2 do, and its class
-    may reject it. `stamps` asks for a `prefix`.
+    may reject it. `stamps` asks for a `prefix`, and `place` is the key that it is meant for. Its
+    records name their writers if it `signs`, unless only the names take it past `bytes_max`.
 
     Attributes
     ----------
@@ -63,14 +66,31 @@ class Written:
     keeps_fields, has_unknown, prefix = False, False, b""
 
     def __init__(
-        self, value: Any, kind: Any = None, *, is_new: bool = True, stamps: bool = False
+        self,
+        value: Any,
+        kind: Any = None,
+        *,
+        is_new: bool = True,
+        stamps: bool = False,
+        place: Any = None,
+        signs: bool = True,
+        bytes_max: int = BYTES_MAX - 4096,  # the request also holds the key
     ) -> None:
-        self._kind, self._class, self._stamps = kind, type(value), stamps
+        self._kind, self._class, self._stamps, self._place = kind, type(value), stamps, place
+        self._signs, self._bytes_max = signs, bytes_max
         self.data = self._checked(self._write, value, is_new)
 
     def _checked(self, function: Callable[..., bytes], *arguments: Any) -> bytes:
         try:
-            if len(data := on_any_stack(function, *arguments)) <= BYTES_MAX:
+            data = on_any_stack(function, self._signs, *arguments)
+            if len(data) > self._bytes_max and self._signs:  # earlier releases may have stored it
+                data = on_any_stack(function, False, *arguments)
+                if len(data) <= self._bytes_max:
+                    warn_once(
+                        f"a {self._class.__name__} is too near the size limit to name its writer, "
+                        "so it will be read like a value of release 0.4; split it"
+                    )
+            if len(data) <= BYTES_MAX:
                 return data
             problem = (
                 f"it is too large, with {len(data):,} bytes; a request holds at most {BYTES_MAX:,}"
@@ -79,8 +99,8 @@ class Written:
             problem = "it is nested too deeply" if isinstance(error, RecursionError) else str(error)
         raise BadInput(f"cannot store this {self._class.__name__}: {problem}")
 
-    def _write(self, value: Any, is_new: bool) -> bytes:
-        packer, levels = Packer(), DEPTH_MAX if is_new else -1
+    def _write(self, signs: bool, value: Any, is_new: bool) -> bytes:
+        packer, levels = Packer(signs), DEPTH_MAX if is_new else -1
         if self._kind is None:
             return packer.encode(flatten(value, False, levels))
         plan = plan_of(self._kind)
@@ -90,10 +110,11 @@ class Written:
             may_stamp = plan.record is not None
         except _ERRORS:
             is_typed = plan.has_classes
-            tree, fitter = flatten(value, is_typed, levels), Fitter(validates=is_new)
+            tree, fitter = flatten(value, is_typed, levels), Fitter()
             self.tree = fitter.fit(tree, plan)
             if fitter.must_build:
-                fitter.build(self.tree)
+                Builder(is_write=True, validates=is_new).build(self.tree)
+            _warn_of_hidden_fields(self.tree, self._place)
             packed = packer.pack(self.tree if is_typed else tree)
             self.has_unknown = fitter.has_unknown
             may_stamp = type(self.tree) is Fields and len(packed) > 1 and not fitter.has_unknown
@@ -118,20 +139,31 @@ class Written:
             return self.data
         return self._checked(self._merge, stored, place)
 
-    def _merge(self, stored: bytes, place: Any) -> bytes:
+    def _merge(self, signs: bool, stored: bytes, place: Any) -> bytes:
         try:
             old = _tree(stored, self._kind, is_lenient=True)
         except Renamed:
             raise
         except _ERRORS:  # another kind of value has no fields to keep
             return self.data
+        if any(fields.reading is Reading.UNTYPED for fields in records_in(old)):
+            with suppress(*_ERRORS):  # ids and items are compared as the program has read them
+                Builder().build(old)
         locate(old, place)
-        unknown = {
-            new: was.unknown if new.place == was.place else {**was.unknown, **new.unknown}
-            for new, was in counterparts(self.tree, old)
-            if was.unknown or new.unknown
-        }
-        return Packer(unknown).encode(self.tree) if unknown else self.data
+        kept = inherited(self.tree, old)
+        return Packer(signs, kept).encode(self.tree) if kept else self.data
+
+
+def _warn_of_hidden_fields(tree: Any, place: Any) -> None:
+    for fields in records_in(tree):
+        origin = fields.origin
+        if origin is not None and origin.unknown and not fields.unknown:
+            key = origin.place
+            while type(key) is tuple:
+                key = key[0]
+            if key is None or key != place:
+                effect = "the fields that it lacks are not copied to another key"
+                warn_of_view(origin.record, origin.writer, effect, "to copy them, omit type=")
 
 
 class Read:
@@ -143,6 +175,7 @@ class Read:
     """
 
     completed: bytes | None = None
+    _builder: Builder | None = None
 
     def __init__(
         self,
@@ -177,17 +210,12 @@ class Read:
             with suppress(Unfit):
                 for ours, theirs in [*counterparts(self.tree, later.tree)]:
                     ours.update({k: theirs[k] for k in _added(ours) if k in theirs})
-        self.value = fitter.build(self.tree)
-        for instance, fields in fitter.built if fitter.has_unknown else ():
+        builder = self._builder = Builder()
+        self.value = builder.build(self.tree)
+        for instance, fields in builder.instances if fitter.has_unknown else ():
             remember(instance, fields)
-        if fitter.has_generated:
-            packer = Packer()
-            packer.version = source.version
-            for fields in records_in(self.tree):
-                if fields.packed is not None:
-                    added = {k: fields[k] for k in _added(fields) if k in fields}
-                    fields.packed += packer.pack(added)[1:]
-            self.completed = packer.version + _encode(source.packed)
+        if builder.must_store:
+            self.completed = _completed(source, builder.added)
 
     @cached_property
     def tree(self) -> Any:
@@ -195,7 +223,25 @@ class Read:
 
     def equals(self, other: Written) -> bool:
         """Return whether `other` has the same value, in the fields that the program knows."""
-        return bool(on_any_stack(lambda: known(self.tree) == known(other.tree)))
+        return on_any_stack(self._equals, other.tree)
+
+    def _equals(self, expected: Any) -> bool:
+        if self._builder and any(x.reading is not Reading.OWN for x in records_in(self.tree)):
+            with suppress(*_ERRORS):  # constructors may have changed the value
+                tree = Fitter().fit(flatten(self.value, True, -1), plan_of(self._kind))
+                return self._builder.matches(tree, expected)
+        return bool(known(self.tree) == known(expected))
+
+
+def _completed(source: Unpacker, added: list[tuple[Fields, str]]) -> bytes:
+    packer = Packer(signs=True)
+    packer.version = source.version
+    for fields, name in added:
+        if fields.packed is not None:
+            fields.packed += name, packer.pack(fields[name])
+            if class_name(fields.writer) not in fields.record.names:
+                mark_filled(fields.packed, name)
+    return packer.version + _encode(source.packed)
 
 
 def _tree(data: bytes, kind: Any, is_lenient: bool = False) -> Any:
@@ -208,14 +254,14 @@ def _added(fields: Fields) -> list[str]:
 
 
 def encode(value: Any, kind: Any = None, *, is_new: bool = True) -> bytes:
-    """Return the encoding of `value`. See `Written`.
+    """Return the encoding of `value`, without the names of its writers. See `Written`.
 
     Examples
     --------
     >>> decode(encode({"at": (1, 2.5), "tags": {"a"}}))
     {'at': (1, 2.5), 'tags': {'a'}}
     """
-    return Written(value, kind, is_new=is_new).data
+    return Written(value, kind, is_new=is_new, signs=False).data
 
 
 def decode(data: bytes, kind: Any = None) -> Any:

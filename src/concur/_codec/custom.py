@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from enum import Enum
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from concur._codec.leaves import LEAVES, REGISTERED, Custom, is_textual
 from concur._codec.plans import forget_plans
@@ -41,7 +41,7 @@ def register_type(cls: type[T], *, encode: Callable[[T], Any], decode: Callable[
     if not (isinstance(cls, type) and callable(encode) and callable(decode)):
         raise BadInput("register_type: expected a class, and functions as encode= and decode=")
     is_built_in = cls in (*LEAVES, *COLLECTIONS, dict) or is_textual(cls)
-    if is_built_in or issubclass(cls, Enum) or record_class(cls):
+    if is_built_in or issubclass(cls, Enum) or record_class(cast(type, cls)):
         raise BadInput(
             f"register_type: {cls.__name__} is storable already; if it holds a value that is not, "
             "register the class of that value"

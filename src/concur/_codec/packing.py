@@ -6,8 +6,10 @@ an array that starts with a tag, so that tuples, sets and any dict keys survive 
 Version 2 adds the tags from `_DATETIME` on. A value without them is still written as version 1, so
 that it keeps its bytes, and programs of earlier releases can read it.
 
-A record may repeat its first key. Every release decodes the last value, so earlier ones can hold
-notes that untyped readers miss: a type's stamp as bytes, then a model's unset fields as a str.
+A dict may repeat its first key, if that is a str. Every release decodes the last value, so earlier
+ones can hold notes: a type's stamp as bytes, and then a str such as "age,+card,@User". That lists a
+model's unset fields, the fields that readers of other classes have filled in, and the writer.
+Release 0.4 takes all three for unset fields, and ignores the names that its model lacks.
 """
 
 from collections.abc import Callable, Mapping
@@ -25,7 +27,8 @@ import msgspec
 from concur._codec import enums
 from concur._codec.leaves import PARSERS, SCALARS, TIMES
 from concur._codec.records import CLASS
-from concur._codec.trees import Fields, Row, Wrapped, records_in
+from concur._codec.trees import Fields, Named, Row, Wrapped, records_in
+from concur._codec.writers import DICT_WRITER, EVERY_CLASS
 
 PLAIN, _RICH = b"\x01", b"\x02"
 _LIST, _TUPLE, _SET, _FROZENSET, DICT, _BIG_INT = range(6)
@@ -58,21 +61,34 @@ class _Kept(NamedTuple):
 
     packed: Any
     version: bytes
-    is_unset: bool
+    marks: list[str]  # its entries in the record's note
 
 
-def with_note(packed: list[Any], note: bytes | str | None) -> list[Any]:
+def _with_note(packed: list[Any], note: bytes | str | None) -> list[Any]:
     """Insert `note`, if there is one, into a packed record, and return the record."""
-    if note is not None and len(packed) > 1:
+    if note is not None and len(packed) > 1 and type(packed[1]) is str:
         packed[1:1] = packed[1], note
     return packed
 
 
-def note_of(packed: list[Any]) -> Any:
+def _note_of(packed: list[Any]) -> Any:
     """Return the first note of a packed dict, or None."""
     return (
         packed[2] if len(packed) > 3 and type(packed[1]) is str and packed[1] == packed[3] else None
     )
+
+
+def mark_filled(packed: list[Any], name: str) -> None:
+    """Note in a packed record that the field `name` is from a reader, and not from its writer."""
+    if _note_of(packed) is None:
+        _with_note(packed, f"+{name}")
+    else:
+        packed[2] = f"+{name},{packed[2]}"
+
+
+def is_filled(packed: list[Any] | None, name: Any) -> bool:
+    """Return whether `mark_filled` was called for the field `name`."""
+    return f"+{name}" in (_note_of(packed or []) or "").split(",")
 
 
 def stamped(version: bytes, packed: list[Any], stamp: bytes) -> tuple[bytes, bytes]:
@@ -80,20 +96,30 @@ def stamped(version: bytes, packed: list[Any], stamp: bytes) -> tuple[bytes, byt
 
     Any other writer drops the stamp, and a replica can test for it by comparing bytes.
     """
-    data = version + _encode(with_note(packed, stamp))
+    data = version + _encode(_with_note(packed, stamp))
     return data, data[: data.index(stamp) + len(stamp)]
+
+
+Inherited = Mapping[Fields, tuple[Mapping[Any, Any], str | None]]
+"""The unknown fields and the writer that written records take over from stored ones."""
 
 
 class Packer:
     """Converts one tree to scalars and lists. `version` is the least that can hold it.
 
-    `unknown` replaces the unknown fields of some of its records.
+    If it `signs`, each dict and record names its writer.
     """
 
     version = PLAIN
 
-    def __init__(self, unknown: Mapping[Fields, Mapping[Any, Any]] | None = None) -> None:
-        self._unknown = unknown or {}
+    def __init__(self, signs: bool = False, inherited: Inherited | None = None) -> None:
+        self._signs, self._inherited = signs, inherited or {}
+
+    def noted(self, packed: list[Any], writer: str | None, unset: str | None = None) -> list[Any]:
+        """Insert the note into a packed dict, and return the dict."""
+        if writer is None or not self._signs:
+            return _with_note(packed, unset)
+        return _with_note(packed, f"{unset},@{writer}" if unset else "@" + writer)
 
     def encode(self, tree: Any) -> bytes:
         packed = self.pack(tree)
@@ -107,15 +133,13 @@ class Packer:
             if value.bit_length() < 64:
                 return value
             return [_BIG_INT, value.to_bytes(value.bit_length() // 8 + 1, signed=True)]
-        if kind is Fields:
-            tag = [value.record.tag] * (value.is_tagged or value.record.tag[0] != CLASS)
-            unknown, unset = self._unknown.get(value, value.unknown), value.unset
-            if names := [k for k, x in unknown.items() if type(x) is _Kept and x.is_unset]:
-                unset = ",".join(filter(None, [unset, *names]))
-            return with_note(self.pack({**dict(tag), **value, **unknown}), unset)
-        if kind is dict:
+        if kind is dict or kind is Named or kind is Fields:
+            writer, unset = getattr(value, "writer", DICT_WRITER), None
+            if kind is Fields:
+                value, writer, unset = self._whole(value)
             parts = chain.from_iterable(value.items())
-            return [DICT, *[x if type(x) in _SCALARS else self.pack(x) for x in parts]]
+            packed = [DICT, *[x if type(x) in _SCALARS else self.pack(x) for x in parts]]
+            return self.noted(packed, writer, unset)
         if kind is list or kind is tuple or kind is Row:
             return [_LIST if kind is list else _TUPLE, *map(self.pack, value)]
         if kind in TAGS:  # records are dicts to a reader without a type, and no set holds those
@@ -133,6 +157,15 @@ class Packer:
         if isinstance(value, tuple):  # this and the rest are results of a type's conversions
             return self.pack(tuple(value))
         return msgspec.to_builtins(value, builtin_types=(bytearray,), enc_hook=str)
+
+    def _whole(self, fields: Fields) -> tuple[dict[Any, Any], str | None, str | None]:
+        """Return all items of a record, its writer, and its unset fields."""
+        tag = [fields.record.tag] * (fields.is_tagged or fields.record.tag[0] != CLASS)
+        unknown, writer = self._inherited.get(fields, (fields.unknown, fields.writer))
+        unset = fields.unset
+        if names := [mark for x in unknown.values() if type(x) is _Kept for mark in x.marks]:
+            unset = ",".join(filter(None, [unset, *names]))
+        return {**dict(tag), **fields, **unknown}, writer, unset
 
     def pack_rich(self, value: Any) -> list[Any]:
         if isinstance(value, Enum):
@@ -170,15 +203,25 @@ class Unpacker:
         if self.version not in (PLAIN, _RICH):
             raise ValueError(f"{data[:20]!r} was not written by a recipe of this version")
         self.dicts: dict[int, list[Any]] = {}
+        self._unnamed: str | None = None
         self.packed = packed = _decode(data[1:])
-        if type(packed) is list and packed[0] == DICT and type(note_of(packed)) is bytes:
+        if type(packed) is list and packed[0] == DICT and type(_note_of(packed)) is bytes:
             del packed[1:3]  # the stamp
+            self._unnamed = EVERY_CLASS
+
+    def notes(self, packed: list[Any]) -> tuple[str | None, str]:
+        """Return the writer of a packed dict, and the rest of its note."""
+        unset, is_signed, writer = (_note_of(packed) or "").partition("@")
+        return writer if is_signed else self._unnamed, unset.removesuffix(",")
 
     def kept(self, packed: list[Any]) -> dict[Any, _Kept]:
         """Return the items of a packed dict, in a form that is written back unchanged."""
         pairs = zip(packed[1::2], packed[2::2], strict=True)
-        unset = note.split(",") if (note := note_of(packed)) else []
-        return {self.unpack(key): _Kept(part, self.version, key in unset) for key, part in pairs}
+        marks = [*filter(None, self.notes(packed)[1].split(","))]
+        return {
+            self.unpack(key): _Kept(part, self.version, [x for x in marks if x.lstrip("+") == key])
+            for key, part in pairs
+        }
 
     def unpack(self, packed: Any) -> Any:
         if type(packed) is not list:

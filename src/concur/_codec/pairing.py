@@ -3,26 +3,24 @@
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence, Set
 from typing import Any, NamedTuple
-from uuid import UUID
 
 from concur._codec.leaves import Unfit
-from concur._codec.trees import COLLECTIONS, Fields, Row, known, records_in, was_read
-
-KEYS = ("id", "uuid", "key", "sku")
-"""The names of fields that identify a list item."""
+from concur._codec.packing import Inherited
+from concur._codec.records import KEYS as KEYS
+from concur._codec.trees import COLLECTIONS, Fields, Row, known, records_in
+from concur._codec.writers import Reading, after_partial_write, warn_once
 
 
 class Traits(NamedTuple):
     """What identifies a list item, strongest first. Each is hashable, or None if there is none.
 
     `source` is the whole stored item, or the one that a written item was read from. `content` is
-    what the program knows of it, and `key` one of its `KEYS`. A key that `is_guess` pairs nothing.
+    what the program knows of it, and `key` one of its `KEYS`.
     """
 
     source: Any
     content: Any
     key: Any
-    is_guess: bool = False
 
 
 def pair(new: Sequence[Traits], old: Sequence[Traits]) -> dict[int, int]:
@@ -38,16 +36,16 @@ def pair(new: Sequence[Traits], old: Sequence[Traits]) -> dict[int, int]:
             groups[getattr(item, trait)][1].append(at)
         for value, (ours, theirs) in groups.items():
             if trait == "key":
-                is_clear = len(ours) == keys[value] == 1 and not new[ours[0]].is_guess
+                is_clear = len(ours) == keys[value] == 1
             else:
                 is_clear = len(ours) >= len(theirs) or len({old[at] for at in theirs}) == 1
             if value is not None and is_clear:
                 pairs.update(zip(ours, theirs, strict=False))
                 for at in theirs[: len(ours)]:
                     del left[at]
-    unclaimed = {item.key for item in left.values()}
+    unclaimed = {item.key for item in left.values()} - {None}
     for at, item in enumerate(new):
-        if at not in pairs and (item.key in unclaimed or (item.is_guess and at in left)):
+        if at not in pairs and (item.key in unclaimed or (item.key is None and at in left)):
             raise Unfit(
                 "cannot tell which stored item this continues, and those have fields that this "
                 "program lacks; give the items a unique `id`, or remove and add in two writes"
@@ -64,18 +62,78 @@ def locate(tree: Any, place: Any) -> None:
             locate(part, (place, key))
     elif isinstance(tree, COLLECTIONS):
         for at, part in enumerate(tree):
-            keys = [part[name] for name in KEYS if type(part) is Fields and name in part]
-            locate(part, (place, known(keys) if keys or isinstance(tree, Set) else at))
+            key = _id_of(part)
+            locate(part, (place, at if key is None and not isinstance(tree, Set) else (key,)))
+
+
+def _id_of(item: Any) -> Any:
+    if not isinstance(item, dict):
+        return None
+    names = item.record.ids if type(item) is Fields else KEYS
+    return next((known(item[name]) for name in names if name in item), None)
+
+
+def _changes_id(new: Fields, old: Fields) -> bool:
+    """Return whether the two differ in the first id that is stored. A view may lack that field."""
+    for name in new.record.ids:
+        if name in old.unknown and old.reading is not Reading.OWN:
+            return False
+        if name in new and name in old and old.given.get(name) is not None:
+            return bool(known(new[name]) != known(old[name]))
+    return False
+
+
+def _source(stored: Fields | None) -> Any:
+    return None if stored is None else stored.packed and (stored.place, repr(stored.packed))
 
 
 def _traits(item: Any) -> Traits:
     record = next(records_in(item))
-    source = record.packed and (record.place, repr(record.packed))
-    fields = item if isinstance(item, dict) else dict(enumerate(item))
-    key, is_guess = next((fields[name] for name in KEYS if name in fields), None), False
-    if key is None and type(first := next(iter(fields.values()), None)) in (str, UUID):
-        key, is_guess = first, not was_read(first)
-    return Traits(source, known(item), known(key), is_guess)
+    return Traits(_source(record.origin) or _source(record), known(item), _id_of(item))
+
+
+def _pair_items(new: Any, old: Any) -> list[tuple[int, Any, Any]]:
+    """Return the items of `new` that continue one of `old`, each with its index and that item."""
+    ours, theirs = ([x for x in side if [*records_in(x)]] for side in (new, old))
+    if isinstance(new, Set):
+        ours.sort(key=repr)
+        theirs.sort(key=repr)
+    written, stored = [*map(_traits, ours)], [*map(_traits, theirs)]
+    if any(each.origin is not None for each in records_in(new)):
+        # The program has kept the instances that it read, so an equal item elsewhere is a new one.
+        for side in written, stored:
+            for at, item in enumerate(side):
+                if item.key is None and not isinstance(new, Set):
+                    side[at] = item._replace(content=(at, item.content))
+    pairs = pair(written, stored)
+    unmatched = [ours[at] for at, x in enumerate(written) if at not in pairs and x.key is None]
+    removed = [theirs[at] for at in set(range(len(theirs))) - set(pairs.values())]
+    if unmatched and any(each.unknown for each in records_in(removed)):
+        warn_once(
+            f"a new {next(records_in(unmatched)).record.cls.__name__} inherits no unknown fields "
+            "from a list item that the same write removes; if it is an edit, give the items an `id`"
+        )
+    return [(at, ours[at], theirs[was]) for at, was in pairs.items()]
+
+
+def inherited(new: Any, old: Any) -> Inherited:
+    """Return what the records of the tree `new` take over from `old`, which they replace."""
+    continued = dict(counterparts(new, old))
+    stored = {_source(each): each for each in records_in(old) if each.unknown}
+    result = {}
+    for fields in records_in(new):
+        was, origin = continued.get(fields), fields.origin
+        if was is not None and origin is not None and origin.place == was.place:
+            sources, own = [was], {}  # the store has the latest values
+        else:
+            moved = stored.get(_source(origin))
+            sources = [x for x in (was, moved) if x is not None and not _changes_id(fields, x)]
+            own = dict(fields.unknown)
+        unknown = {name: part for source in sources for name, part in source.unknown.items()}
+        if unknown or fields.unknown:
+            writers = [after_partial_write(source.writer) for source in sources if source.unknown]
+            result[fields] = unknown | own, writers[0] if writers else fields.writer
+    return result
 
 
 def counterparts(new: Any, old: Any) -> Iterator[tuple[Fields, Fields]]:
@@ -83,20 +141,16 @@ def counterparts(new: Any, old: Any) -> Iterator[tuple[Fields, Fields]]:
     places: Any = []
     if isinstance(new, dict) and type(new) is type(old):
         if type(new) is Fields and type(old) is Fields:
-            if new.record.cls is not old.record.cls:
+            if new.record.cls is not old.record.cls or _changes_id(new, old):
                 return
             yield new, old
         places = [(key, part, old[key]) for key, part in new.items() if key in old]
     elif isinstance(new, Row) and isinstance(old, Row):
         places = zip(range(len(new)), new, old, strict=False)
     elif isinstance(new, COLLECTIONS) and isinstance(old, COLLECTIONS):
-        if not any(x.unknown for x in records_in(old)) and not any(
-            x.missing for x in records_in(new)
-        ):
-            return
-        ours, theirs = ([x for x in side if [*records_in(x)]] for side in (new, old))
-        pairs = pair([*map(_traits, ours)], [*map(_traits, theirs)])
-        places = [(at, ours[at], theirs[was]) for at, was in pairs.items()]
+        has_unknown = any(each.unknown for each in records_in(old))
+        if has_unknown or any(each.missing for each in records_in(new)):
+            places = _pair_items(new, old)
     for key, part, stored in places:
         try:
             yield from counterparts(part, stored)

@@ -6,11 +6,12 @@ No conversion and no rule about versions applies then. Any other value raises Lo
 from typing import Any, Literal
 
 from concur._codec.leaves import LEAVES, SCALARS
-from concur._codec.packing import DICT, TAGS, Packer, Unpacker, note_of, with_note
+from concur._codec.packing import DICT, TAGS, Packer, Unpacker
 from concur._codec.plans import Plan, plan_of
 from concur._codec.records import CLASS, record_class
 from concur._codec.restoring import restore
 from concur._codec.trees import flatten, has_origin
+from concur._codec.writers import DICT_WRITER, EVERY_CLASS
 
 LEVELS_MAX = 16
 _BARE = SCALARS - {int}
@@ -37,11 +38,11 @@ def pack_exact(value: Any, plan: Plan, packer: Packer, levels: int = LEVELS_MAX)
             ):
                 item = pack_exact(item, part, packer, levels)
             packed += stored, item
-        if has_origin(value, getattr(value, plan.fields[0][0])):
+        if has_origin(value) or not plan.fields:
             raise LookupError
         if record.hooks or record.derived(value):
             restore(record, _copy(record.values(value)), strict=True, written=value)
-        return with_note(packed, record.unset(value))
+        return packer.noted(packed, record.names[0], record.unset(value))
     if kind is not dict and kind not in TAGS:
         if plan.base:
             raise LookupError
@@ -53,7 +54,8 @@ def pack_exact(value: Any, plan: Plan, packer: Packer, levels: int = LEVELS_MAX)
         return packer.pack(value)
     if kind is dict and not plan.parts[0].has_records:
         pairs = [pair for item in value.items() for pair in zip(item, plan.parts, strict=True)]
-        return [DICT, *[pack_exact(item, part, packer, levels) for item, part in pairs]]
+        items = [pack_exact(item, part, packer, levels) for item, part in pairs]
+        return packer.noted([DICT, *items], DICT_WRITER)
     if kind is list or kind is tuple:
         return [TAGS[kind], *[pack_exact(item, part, packer, levels) for item in value]]
     raise LookupError
@@ -73,7 +75,11 @@ def unpack_exact(packed: Any, plan: Plan, source: Unpacker) -> Any:
         return value
     if type(packed) is not list or packed[0] != TAGS.get(kind, DICT):
         raise LookupError
-    if plan.record:
+    if record := plan.record:
+        writer, unset = source.notes(packed)
+        may_object = record.hooks or record.has_validators
+        if may_object and writer not in (record.names[0], None, EVERY_CLASS):
+            raise LookupError
         items, values = dict(zip(packed[1::2], packed[2::2], strict=True)), {}
         if len(items) != len(plan.fields):
             raise LookupError
@@ -81,12 +87,14 @@ def unpack_exact(packed: Any, plan: Plan, source: Unpacker) -> Any:
             item = items[stored]
             is_scalar = type(item) is part.kind and part.kind is not list and not part.limits
             values[name] = item if is_scalar else unpack_exact(item, part, source)
-        instance = restore(plan.record, values)
-        plan.record.mark_unset(instance, note_of(packed))
+        instance = restore(record, values)
+        record.mark_unset(instance, unset)
         return instance
     if kind is dict:
-        keys = _unpack_all(packed[1::2], plan.parts[0], source)
-        return dict(zip(keys, _unpack_all(packed[2::2], plan.parts[1], source), strict=True))
+        items = dict(
+            zip(_unpack_all(packed[1::2], plan.parts[0], source), packed[2::2], strict=True)
+        )
+        return dict(zip(items, _unpack_all([*items.values()], plan.parts[1], source), strict=True))
     return kind(_unpack_all(packed[1:], plan.parts[0], source))
 
 

@@ -12,7 +12,16 @@ from decimal import Decimal
 from enum import Enum
 from functools import cached_property, lru_cache
 from types import MemberDescriptorType
-from typing import Any, NamedTuple, NotRequired, Union, get_args, get_origin, get_type_hints
+from typing import (
+    Any,
+    NamedTuple,
+    NotRequired,
+    TypeVar,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
 
 import msgspec
 
@@ -22,15 +31,24 @@ from concur.errors import BadInput
 CLASS = "__class__"
 """The key under which a record in a union stores the name of its class."""
 
+KEYS = ("id", "uuid", "key", "sku")
+"""The names of fields that identify a record, strongest first."""
+
+_FORMER_NAMES = "__concur_formerly__"
+C = TypeVar("C", bound=type)
+
 
 @dataclasses.dataclass(frozen=True)
 class Formerly:
     """Declares, in `Annotated`, that a field of a stored class had another name or type.
 
+    As a decorator, it declares the former name of a class, which would otherwise be only a view of
+    the records that were stored under that name.
+
     Parameters
     ----------
     name : str, optional
-        The field's first name. It is still stored under that name, so old code keeps working.
+        The first name. It is still the one that is stored, so old code keeps working.
     convert : callable, optional
         A pure function that takes a stored value which does not fit the annotation, and returns
         one that does.
@@ -38,7 +56,8 @@ class Formerly:
     Examples
     --------
     >>> from typing import Annotated
-    >>> @dataclasses.dataclass
+    >>> @Formerly("Customer")
+    ... @dataclasses.dataclass
     ... class User:
     ...     full_name: Annotated[str, Formerly("name")]
     ...     postcode: Annotated[str, Formerly(convert=str)]
@@ -51,12 +70,20 @@ class Formerly:
         if not isinstance(self.name, str | None) or not callable(self.convert or str):
             raise BadInput(f"{self}: expected a field's name, and a function as convert=")
 
+    def __call__(self, cls: C) -> C:
+        is_name = all(map(str.isidentifier, (self.name or "").split(".")))
+        if self.convert or not is_name or not isinstance(cls, type) or issubclass(cls, Enum):
+            raise BadInput(f"{self}: as a decorator, expected only a record class's former name")
+        setattr(cls, _FORMER_NAMES, (self.name, *vars(cls).get(_FORMER_NAMES, ())))
+        return cls
+
 
 @dataclasses.dataclass(frozen=True)
 class Added:
     """Declares, in `Annotated`, that a field is new, and not another field under a new name.
 
-    It is needed only if stored values also have a field that the class lacks.
+    It is needed if stored values also have a field that the class lacks, or to store a varying
+    default in a record that was written as a plain dict.
 
     Examples
     --------
@@ -97,7 +124,9 @@ class RecordClass:
     """Describes a dataclass, and is the base class for the other libraries.
 
     `is_open` tells that instances hold any further fields themselves. `origin` is the class without
-    type arguments, and `tag` the key and the value that name it in a stored record.
+    type arguments, and `tag` the key and the value that name it in a union. `tags` are the values
+    that it accepts there. `names` are its former names and its own; the first is stored as a
+    record's writer. `has_validators` tells that `construct` checks and converts fields.
     """
 
     hook_name, is_open, holds_enum_values = "__post_init__", False, False
@@ -107,10 +136,16 @@ class RecordClass:
     def __init__(self, cls: Any) -> None:
         self.cls = cls
         self.origin = getattr(cls, "__pydantic_generic_metadata__", {}).get("origin") or cls
-        self.tag = CLASS, self.origin.__qualname__.rpartition("<locals>.")[2]
+        qualified = self.origin.__qualname__.rpartition("<locals>.")[2]
+        self.tags = [*vars(self.origin).get(_FORMER_NAMES, ()), qualified]
+        self.names = [name.rpartition(".")[2] for name in self.tags]
+        self.tag = CLASS, self.tags[0]
         if (config := getattr(cls, "__struct_config__", None)) and config.tag_field:
-            self.tag = config.tag_field, config.tag
+            if config.tag != qualified:
+                self.tags = [config.tag]
+            self.tag = config.tag_field, self.tags[0]
         self.is_array_like = bool(config and config.array_like)
+        self.has_validators = type(self) is _Attrs or hasattr(cls, "__pydantic_validator__")
 
     @cached_property
     def hints(self) -> dict[str, Any]:
@@ -147,6 +182,32 @@ class RecordClass:
         for f in dataclasses.fields(self.cls):
             default = _default(f.default, f.default_factory, dataclasses.MISSING)
             yield f.name, f.name, _model_default(infos[f.name]) if f.name in infos else default
+
+    @cached_property
+    def ids(self) -> list[str]:
+        """The stored names of the fields that may identify a record, strongest first."""
+        return [self.fields[name].stored if name in self.fields else name for name in KEYS]
+
+    @cached_property
+    def computed(self) -> list[str]:
+        """The names of the fields that the constructor does not take."""
+        declared = getattr(self.cls, "__dataclass_fields__", {}).values()
+        return [f.name for f in getattr(self.cls, "__attrs_attrs__", declared) if not f.init]
+
+    def accepts(self, other: "RecordClass") -> bool:
+        """Return whether `other` is a subclass that stores just what this class does."""
+        layouts = [
+            (each.is_open, {field.name: field.stored for field in each.fields.values()})
+            for each in (self, other)
+        ]
+        return self.origin in other.cls.__mro__ and layouts[0] == layouts[1]
+
+    def construct(self, values: dict[Any, Any]) -> Any:
+        """Return the instance that the validators of the class make of untyped `values`."""
+        given = values["root"] if getattr(self.cls, "__pydantic_root_model__", False) else values
+        has_aliases = any(each.validation_alias for each in self.cls.__pydantic_fields__.values())
+        options = {"by_name": True} if has_aliases else {}  # needs pydantic 2.11
+        return self.cls.__pydantic_validator__.validate_python(given, strict=False, **options)
 
     @cached_property
     def init_vars(self) -> list[str]:
@@ -276,6 +337,13 @@ class _Attrs(RecordClass):
 
     def _declared(self) -> Iterator[tuple[str, str, Default | None]]:
         return ((f.name, f.name, self._default(f)) for f in self.cls.__attrs_attrs__)
+
+    def construct(self, values: dict[Any, Any]) -> Any:
+        given = [f for f in self.cls.__attrs_attrs__ if f.init and f.name in values]
+        instance = self._blank()
+        initialise = vars(self.cls).get("__attrs_init__", self.cls.__init__)
+        initialise(instance, **{f.alias: values[f.name] for f in given})
+        return instance
 
     def _default(self, field: Any) -> Default | None:
         factory = getattr(field.default, "factory", None)

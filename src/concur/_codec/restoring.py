@@ -12,7 +12,7 @@ from typing import Any
 from concur._codec.leaves import LEAVES, Unfit
 from concur._codec.records import Model, RecordClass, record_class
 from concur._codec.trees import COLLECTIONS
-from concur._internal.loggers import get_logger
+from concur._codec.writers import warn_once
 
 READS_MAX = 10_000
 """Ends a hook that loops until a field of the stand-in changes."""
@@ -40,7 +40,7 @@ def restore(
             except Exception as error:
                 if strict and type(record) is not Model:
                     raise Unfit(f"{record.cls.__name__} rejects its fields: {error}") from None
-                _warn_once(record.cls, type(error).__name__)
+                _warn_of_hook(record.cls, error)
         assigned = {k: now for k, x in fixed.items() if (now := getattr(instance, k, x)) is not x}
         has_changed = saved.undo()
         for name, now in assigned.items() if type(record) is RecordClass else ():
@@ -52,12 +52,27 @@ def restore(
                 _derive_again(record, instance, saved)
             except Exception as error:
                 is_doubtful = True
-                _warn_once(record.cls, type(error).__name__)
+                _warn_of_hook(record.cls, error)
             saved.undo()
     if strict and written is not None:
         check_derived(record, written, instance, is_doubtful)
         if has_changed:
             check_discarded(record, written, instance)
+    return instance
+
+
+def construct(record: RecordClass, values: dict[Any, Any]) -> Any:
+    """Return what a class makes of untyped `values`. Raises Unfit if it rejects them."""
+    computed = {name: values[name] for name in record.computed if name in values}
+    if not record.has_validators:
+        return restore(record, values, record.fields.keys() - computed.keys(), strict=True)
+    try:
+        instance = record.construct(values)
+    except Exception as error:
+        problem = " ".join(str(error).split())
+        raise Unfit(f"{record.cls.__name__} rejects its fields: {problem:.300}") from None
+    for name, value in computed.items():
+        record.set_field(instance, name, value)
     return instance
 
 
@@ -74,13 +89,10 @@ def _converts_to(value: Any, stored: Any) -> bool:
     return len(value) == len(stored) and all(map(_converts_to, value, stored))
 
 
-@lru_cache(256)
-def _warn_once(cls: type, error: str) -> None:
-    get_logger("concur.values").warning(
-        "a post-init hook of %s raised %s for stored fields; the fields are restored, but "
-        "attributes that the hook derives may be missing or wrong",
-        cls.__name__,
-        error,
+def _warn_of_hook(cls: type, error: Exception) -> None:
+    warn_once(
+        f"a post-init hook of {cls.__name__} raised {type(error).__name__} for stored fields; the "
+        "fields are restored, but attributes that the hook derives may be missing or wrong"
     )
 
 

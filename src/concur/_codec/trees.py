@@ -1,19 +1,19 @@
 """A tree is a copy of a value in which each record is a `Fields`."""
 
 import weakref
-from collections import OrderedDict, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from enum import Enum
 from types import MappingProxyType
 from typing import Any
-from uuid import UUID
 
 from concur._codec import enums
 from concur._codec.leaves import LEAVES, REGISTERED, STORABLE, TIMES, Unfit, is_textual, plain
 from concur._codec.plans import Plan
 from concur._codec.records import Field, RecordClass, record_class
+from concur._codec.writers import WITHOUT_TYPE, Reading
 from concur._internal.inputs import DEPTH_MAX
 
 COLLECTIONS = (list, tuple, set, frozenset)
@@ -23,21 +23,33 @@ _SIMPLE = LEAVES - {TIMES[0]}
 class Fields(dict[Any, Any]):
     """The fields of a record that the program knows, by their stored names.
 
-    `instance` is what the program is writing. `packed` is the record as it was read from `place`,
-    without its `missing` fields and with its `unknown` ones. `is_tagged` stores its class's name.
-    `unset` is the result of `RecordClass.unset`.
+    A written record has the program's `instance`, and the `origin` that this was read from.
+    `is_tagged` stores its class's name for a union. `unset` is the result of `RecordClass.unset`.
+
+    A stored record was read from `place` as `packed`, which unpacks to `given`. It lacks its
+    `missing` fields, and `may_be_renamed` tells that one of them might be an `unknown` one.
     """
 
     record: RecordClass
     plan: Plan
+    writer: str | None = None
+    reading = Reading.OWN
     instance: Any = None
+    origin: "Fields | None" = None
     place: Any = None
     packed: list[Any] | None = None
+    given: Mapping[Any, Any] = MappingProxyType({})
     missing: Sequence[tuple[Field, Plan]] = ()
     unknown: Mapping[Any, Any] = MappingProxyType({})
     unset: str | None = None
-    is_tagged = False
+    is_tagged = may_be_renamed = False
     __hash__ = object.__hash__  # type: ignore[assignment]
+
+
+class Named(dict[Any, Any]):
+    """The fields of a dataclass that is written where no type declares it."""
+
+    writer: str
 
 
 class Row(tuple[Any, ...]):
@@ -50,31 +62,19 @@ class Wrapped(Row):
     """Holds the one built-in value that is stored for an instance of another class."""
 
 
+_BRANCHES = frozenset({Fields, Named, Row, Wrapped, dict, *COLLECTIONS})
+
 _origins: dict[int, tuple[Any, Fields]] = {}
 """By identity, the live instances that were read from a value with unknown fields."""
 
-FIRST_FIELDS_MAX = 1 << 14
-_first_fields: OrderedDict[int, Any] = OrderedDict()
-"""By identity, the first fields of the latest of those. Copies of an instance share that object."""
 
-
-def was_read(first_field: Any) -> bool:
-    """Return whether this very object was read as the first field of a record."""
-    return id(first_field) in _first_fields
-
-
-def has_origin(instance: Any, first_field: Any) -> bool:
-    """Return whether `instance`, or one that it is a copy of, is remembered."""
-    return id(instance) in _origins or id(first_field) in _first_fields
+def has_origin(instance: Any) -> bool:
+    """Return whether `instance` is remembered."""
+    return id(instance) in _origins
 
 
 def remember(instance: Any, origin: Fields) -> None:
-    """Let `instance` carry the unknown fields of `origin`, if it allows weak references."""
-    first = next(iter(origin.values()), None)
-    if type(first) is UUID or (type(first) is str and 1 < len(first) <= 256):  # not a singleton
-        _first_fields[id(first)] = first
-        if len(_first_fields) > FIRST_FIELDS_MAX:
-            _first_fields.popitem(last=False)
+    """Note the stored record that `instance` was read from, if it allows weak references."""
     key, forget = id(instance), _origins.pop
     with suppress(TypeError):
         _origins[key] = weakref.ref(instance, lambda _: forget(key, None)), origin
@@ -83,26 +83,19 @@ def remember(instance: Any, origin: Fields) -> None:
 def flatten(value: Any, is_typed: bool, levels: int = DEPTH_MAX) -> Any:
     """Return the tree of `value`, or raise Unfit. Unless `is_typed`, dataclasses become dicts."""
     kind: Any = type(value)
-    if kind in _SIMPLE:
+    if kind in _SIMPLE or kind is Named:
         return value
-    record = tree = None
+    record = None
+    parts: dict[Any, Any] = {}
     if kind is not dict and kind not in COLLECTIONS:
         if kind is Fields:
             return flatten(value.instance, is_typed, levels)
         if (record := record_class(kind)) is None:
             return _flatten_other(value, is_typed, levels)
-        if not is_typed and type(record) is not RecordClass:
-            raise Unfit(f"a {kind.__name__} would read back as a dict; name its class in type=")
-        if is_typed:
-            tree = Fields()
-            tree.record, tree.instance, tree.unset = record, value, record.unset(value)
-            if origin := _origins.get(id(value)):
-                tree.packed, tree.unknown = origin[1].packed, origin[1].unknown
-                tree.place = origin[1].place
+        parts = _empty_record(value, record, is_typed)
         value = record.values(value)
     if not levels:
         raise ValueError(f"it is nested too deeply, expected at most {DEPTH_MAX} levels")
-    parts = {} if tree is None else tree
     try:
         for key, part in value.items() if type(value) is dict else enumerate(value):
             if record:
@@ -115,6 +108,23 @@ def flatten(value: Any, is_typed: bool, levels: int = DEPTH_MAX) -> Any:
     except Unfit as error:
         raise error.inside(f".{key}" if record else f"[{key!r:.40}]") from None
     return parts if type(value) is dict else kind(parts.values())
+
+
+def _empty_record(instance: Any, record: RecordClass, is_typed: bool) -> Fields | Named:
+    if not is_typed:
+        if type(record) is not RecordClass:
+            name = record.cls.__name__
+            raise Unfit(f"a {name} would read back as a dict; name its class in type=")
+        named = Named()
+        named.writer = WITHOUT_TYPE + record.names[0]
+        return named
+    tree = Fields()
+    tree.record, tree.instance, tree.unset = record, instance, record.unset(instance)
+    if has_origin(instance):
+        tree.origin = origin = _origins[id(instance)][1]
+        if origin.reading is Reading.OWN:
+            tree.unknown = origin.unknown
+    return tree
 
 
 def _flatten_other(value: Any, is_typed: bool, levels: int) -> Any:
@@ -137,6 +147,22 @@ def _flatten_other(value: Any, is_typed: bool, levels: int) -> Any:
     if is_typed and kind is defaultdict:  # `Fitter` checks its factory, and a named tuple's class
         return defaultdict(value.default_factory, tree)
     return tuple.__new__(kind, tree) if is_typed and hasattr(kind, "_make") else tree
+
+
+def built(tree: Any, make_record: Callable[[Fields, dict[Any, Any]], Any] | None = None) -> Any:
+    """Return the value of a fitted tree. `make_record` gets each record with its built fields."""
+    kind = type(tree)
+    if kind not in _BRANCHES:
+        return tree
+    parts: dict[Any, Any] = {}
+    try:
+        for key, part in tree.items() if isinstance(tree, dict) else enumerate(tree):
+            parts[key] = built(part, make_record) if type(part) in _BRANCHES else part
+    except Unfit as error:
+        raise error.inside(f".{key}" if kind is Fields else f"[{key!r:.40}]") from None
+    if kind is Fields and make_record:
+        return make_record(tree, parts)
+    return parts if isinstance(tree, dict) else getattr(tree, "make", kind)(parts.values())
 
 
 def records_in(tree: Any) -> Iterator[Fields]:

@@ -48,7 +48,7 @@ def node(tmp_path_factory):
         yield nodes["a"]
 
 
-def define(library, fields, factories=(), hook=None, slots=False, frozen=False):
+def define(library, fields, factories=(), hook=None, slots=False, frozen=False, name="Made"):
     """Return a class with the annotations `fields`, some of which have default `factories`."""
     field, hook_name = {
         "dataclass": (dataclasses.field, "__post_init__"),
@@ -59,9 +59,9 @@ def define(library, fields, factories=(), hook=None, slots=False, frozen=False):
     body = {"__annotations__": fields, "__module__": __name__} | ({hook_name: hook} if hook else {})
     body |= {name: field(default_factory=make) for name, make in dict(factories).items()}
     if base := {"msgspec": msgspec.Struct, "pydantic": pydantic.BaseModel}.get(library):
-        return type(base)("Made", (base,), body, frozen=frozen)
+        return type(base)(name, (base,), body, frozen=frozen)
     decorate = attrs.define if library == "attrs" else dataclasses.dataclass
-    return decorate(type("Made", (), body), slots=slots, frozen=frozen)
+    return decorate(type(name, (), body), slots=slots, frozen=frozen)
 
 
 def assign(instance, name, value):
@@ -165,3 +165,46 @@ def test_two_versions_of_a_class_share_a_value(node, library, data):
         model = {id: model.get(id, {}) | each for id, each in written.items()}
     for stored, *_ in versions * 2:
         check(stored["k"])
+
+
+@pytest.mark.parametrize("library", LIBRARIES)
+@generated
+@given(data=st.data())
+def test_no_record_gets_a_value_that_was_written_for_another_key_or_id(node, library, data):
+    """New code writes each record's key and ids into `added`. Old code builds and copies."""
+    draw, name = data.draw, next(NAMES)
+    id_name, slots = draw(st.sampled_from(["id", "uuid", "key", "sku"])), draw(st.booleans())
+    old_name, is_list = draw(st.sampled_from(["Made", "View"])), draw(st.booleans())
+    versions = []
+    for added, title in ({"added": str}, "Made"), ({}, old_name):
+        fields, options = {"x": str, id_name: int}, {"slots": slots, "name": title}
+        inner = define(library, fields | added, added, **options)
+        parts = {"parts": list[inner] if is_list else dict[int, inner]}
+        outer = define(library, fields | parts | added, added, **options)
+        versions.append((node.dict(name, type=outer), outer, inner))
+    (new, *_), (old, *_) = versions
+
+    def make(cls, *path, **fields):
+        if "added" in cls.__annotations__:
+            fields["added"] = written[path] = repr(path)
+        return cls(x=draw(st.sampled_from(["tea", "egg"])), **{id_name: path[-1]}, **fields)
+
+    def records(key, value):
+        id, parts = getattr(value, id_name), value.parts if is_list else value.parts.values()
+        return {(key, id): value} | {(key, id, getattr(x, id_name)): x for x in parts}
+
+    keys, ids, written = st.sampled_from("ab"), st.integers(1, 3), {}
+    steps = st.tuples(st.sampled_from(versions), keys, st.sampled_from(["put", "cas", "copy"]))
+    for (stored, outer, inner), key, how in draw(st.lists(steps, min_size=4, max_size=8)):
+        if how == "copy" and stored is old and (value := old.get(draw(keys))):
+            value = value if old_name == "View" else deepcopy(value)
+        else:
+            id = draw(ids)
+            parts = [make(inner, key, id, each) for each in draw(st.lists(ids, unique=True))]
+            value = make(outer, key, id, parts=parts if is_list else dict(enumerate(parts)))
+        if how == "cas" and key in stored:
+            assert stored.cas(key, stored[key], value)
+        else:
+            stored[key] = value
+        for path, record in records(key, new[key]).items():
+            assert record.added in ("", written.get(path))

@@ -110,7 +110,7 @@ class User:
 RELEASED = """
 import dataclasses, decimal, sys, concur
 
-assert not hasattr(concur, "Formerly")
+assert not hasattr(concur, "register_type")
 User = dataclasses.make_dataclass("User", [("visits", int), ("credit", decimal.Decimal)])
 with concur.embed("a", {"a": sys.argv[1]}, directory="a", linger_s=0) as node:
     users, raw = node.dict("users", type=User), node.dict("users")
@@ -119,14 +119,17 @@ with concur.embed("a", {"a": sys.argv[1]}, directory="a", linger_s=0) as node:
         assert users["new"] == job.value == User(2, 5)
     assert list(raw["new"].items()) == [("visits", 2), ("credit", 5)]
     assert users.cas("new", User(2, 5), User(3, 5))
+    assert node.dict("stock", type=dict[str, int]).cas("k", {"tea": 1}, {"tea": 2})
+    node.queue("back").put({"visits": 1, "trace": "7f"})
     raw["old"] |= {"note": "kept"}
     print(flush=True)
     sys.stdin.read()
 """
 
 
-def test_a_program_and_a_replica_of_release_0_3_share_typed_values(tmp_path):
-    environment, address = os.environ | earlier("3c89c6f", tmp_path)[1], addresses("a")["a"]
+@pytest.mark.parametrize("release", ["3c89c6f", "33d7cb8"])
+def test_a_program_and_a_replica_of_an_earlier_release_share_typed_values(tmp_path, release):
+    environment, address = os.environ | earlier(release, tmp_path)[1], addresses("a")["a"]
     command, pipe = [sys.executable, "-c", RELEASED, address], subprocess.PIPE
     with (
         subprocess.Popen(command, cwd=tmp_path, env=environment, stdin=pipe, stdout=pipe) as old,
@@ -135,8 +138,12 @@ def test_a_program_and_a_replica_of_release_0_3_share_typed_values(tmp_path):
         users = node.dict("users", type=User)
         assert until(lambda: users.get("old")) == User(1, Decimal(1))
         users["old"] = users["new"] = User(2, Decimal(5))
+        node.dict("stock")["k"] = {"tea": 1}
         node.queue("q", type=User).put(users["new"])
         assert old.stdout.readline()
         assert users["new"] == User(3, Decimal(5))
+        assert node.dict("stock").cas("k", {"tea": 2}, {})
+        with node.queue("back", type=User).take() as job:
+            assert job.value == User(1)
         users["old"] = User(4)
         assert node.dict("users")["old"] == {"visits": 4, "credit": 0, "note": "kept"}

@@ -73,6 +73,9 @@ class Puppy(Dog):
     pass
 
 
+Guide = make_dataclass("Guide", [("owner", str)], bases=(Dog,))
+
+
 class CatBox(Box[Cat]):
     pass
 
@@ -191,6 +194,10 @@ def test_values_read_back_the_same(value, kind):
         ({"count": 0, "log": ()}, Data, Data(0, [])),
         ((1, 2), list[float], [1.0, 2.0]),
         (Dog("a"), Cat, Cat("a")),
+        (Box([Puppy("a")]), Box[list[Dog]], Box([Dog("a")])),
+        (Puppy("a"), Cat | Dog | None, Dog("a")),
+        (Puppy("a"), Dog | Puppy, Puppy("a")),
+        (Dog("a"), Puppy, Puppy("a")),
         ({"item": 1, "other": 2}, Box, Box(1)),
         ([1], set[int], {1}),
         ((HTTPStatus.OK,), Sequence[Literal[200]], [200]),
@@ -207,7 +214,7 @@ def test_the_listed_conversions(value, kind, read):
 @pytest.mark.parametrize(
     ("value", "kind", "complaint"),
     [
-        (Box([Puppy("a")]), Box[list[Dog]], ".item[0]: a Puppy, expected exactly a Dog"),
+        (Box([Guide("a", "b")]), Box[list[Dog]], ".item[0]: a Guide, expected exactly a Dog"),
         (Box({"k": print}), None, ".item['k']: found a builtin"),
         (Box(2**53 + 1), Box[float], ".item: 9007199254740993 would read back"),
         (Box(Hidden(1)), Box[Any], ".item: a Hidden would read back as a dict"),
@@ -293,12 +300,12 @@ def kennel(walked, fed, *waiting):
 def test_a_record_that_moves_within_a_value_keeps_its_own_unknown_fields():
     read = Read(stored := kennel(1, 2, 3, 4), Kennel, place="k").value
     read.fed, read.walked = read.walked, read.waiting.pop(0)
-    assert Written(read, Kennel).over(stored, "k") == kennel(3, 1, 4)
+    assert Written(read, Kennel, signs=False).over(stored, "k") == kennel(3, 1, 4)
 
 
 def test_a_change_to_one_of_two_equal_records_survives_a_stale_write():
     read = Read(kennel(1, 1, 1, 1), Kennel, place="k").value
-    assert Written(read, Kennel).over(changed := kennel(2, 1, 3, 1), "k") == changed
+    assert Written(read, Kennel, signs=False).over(changed := kennel(2, 1, 3, 1), "k") == changed
 
 
 def test_a_model_remembers_which_fields_were_set():
@@ -342,7 +349,8 @@ def test_a_rename_or_a_new_type_is_declared_or_raises():
     def version(annotation):
         return make_dataclass("Price", [("euros", annotation, 0)])
 
-    stored, cls = encode({"cents": 250}), version(int)
+    first = make_dataclass("Price", [("cents", int)])
+    stored, cls = Written(first(250), first).data, version(int)
     with pytest.raises(Undecodable, match=r"\.euros: .*Formerly\('cents'\)") as error:
         decode(stored, cls)
     assert error.value.raw == {"cents": 250}
@@ -368,10 +376,11 @@ class Line:
     [
         (lambda a, b, c: [c, a], [2, 0]),
         (lambda a, b, c: [b, having(c, item="rice", count=9)], [1, 2]),
-        (lambda a, b, c: [Line("new", 1), replace(a, count=5), b, c], [None, 0, 1, 2]),
+        (lambda a, b, c: [Line("new", 1), replace(a, count=5), b, c], None),
         (lambda a, b, c: [Line("egg", 1), Line("egg", 1), Line("tea", 1)], [1, 2, 0]),
         (lambda a, b, c: [b, c, Line("new", 1)], [1, 2, None]),
-        (lambda a, b, c: [a, Line("egg", 1)], None),
+        (lambda a, b, c: [Line("tea", 1), Line("egg", 1)], None),
+        (lambda a, b, c: [b, c, Line("tea", 1)], [1, 2, None]),
         (lambda a, b, c: [Line("tea", 9), b, c], None),
         (lambda a, b, c: [replace(a, item="chai"), b, c], None),
     ],

@@ -7,7 +7,7 @@ from uuid import UUID, uuid4
 
 import pytest
 
-from concur import BadInput, Client, CommandRefused, NotAcquired, Undecodable
+from concur import BadInput, Client, CommandRefused, Formerly, NotAcquired, Undecodable
 from concur.embedded.store import AsyncStore
 from concur.machines.coordination import Range
 from concur.machines.transactions import ReadOnly
@@ -23,6 +23,7 @@ class Old:
     visits: int = 0
 
 
+@Formerly("Old")
 @dataclass
 class New:
     visits: int = 0

@@ -123,8 +123,8 @@ class AsyncDict(_Keyed):
     async def _decode(self, item: Item, key: Any) -> Any:
         return await typed.read(self._store, item, self._type, self._place(key))
 
-    def _written(self, value: Any, is_new: bool = True) -> codec.Written:
-        return codec.Written(value, self._type, is_new=is_new, stamps=True)
+    def _written(self, key: Any, value: Any, is_new: bool = True) -> codec.Written:
+        return codec.Written(value, self._type, is_new=is_new, stamps=True, place=self._key(key))
 
     async def get(self, key: Any, default: Any = None, *, local: bool = False) -> Any:
         """Return the value of `key`, or `default`. With `local`, the value may be stale."""
@@ -138,7 +138,7 @@ class AsyncDict(_Keyed):
         """
         if guard is not None:
             return await self.update({key: value}, guard=guard)
-        stored, written = self.prefix + codec.encode_key(key), self._written(value)
+        stored, written = self.prefix + codec.encode_key(key), self._written(key, value)
         propose = self._node.connection.propose
         if written.keeps_fields:
             result = await typed.write(self._store, {stored: written}, lambda w: propose(*w))
@@ -151,7 +151,7 @@ class AsyncDict(_Keyed):
             raise BadInput(f"{self}: {len(entries)} entries, expected at most {OPERATIONS_MAX}")
         if not isinstance(guard, Compare | None):
             raise BadInput(f"guard: a {type(guard).__name__}, expected `held.guard` of a held lock")
-        values = {self._key(k, is_new=True): self._written(v) for k, v in entries.items()}
+        values = {self._key(k, is_new=True): self._written(k, v) for k, v in entries.items()}
         guards = [guard] if guard else []
         result = await typed.write(
             self._store,
@@ -180,7 +180,7 @@ class AsyncDict(_Keyed):
     async def setdefault(self, key: Any, default: Any = None) -> Any:
         """Set `key` to `default` if it is absent, and return its value."""
         stored = self._key(key, is_new=True)
-        put = Put(stored, self._written(default).data)
+        put = Put(stored, self._written(key, default).data)
         result = await self._store.txn([absent(stored)], [put], [Range(stored)])
         return default if result.succeeded else await self._decode(result.results[0].items[0], key)
 
@@ -191,11 +191,11 @@ class AsyncDict(_Keyed):
         fields that the dict's type knows are compared and replaced.
         """
         stored = self._key(key, is_new=True)
-        new = None if value is MISSING else self._written(value)
+        new = None if value is MISSING else self._written(key, value)
         write = Put(stored, new.data) if new else Delete(stored)
         if expected is MISSING:
             return (await self._store.txn([absent(stored)], [write])).succeeded
-        old = self._written(expected, is_new=False)
+        old = self._written(key, expected, is_new=False)
         item = await self._store.get(stored) if old.has_unknown else None
         same = Compare(stored, "value", "==", old.data)
         if old.has_unknown and not item:

@@ -189,7 +189,7 @@ class AsyncQueue(Recipe):
 
     async def put(self, value: Any) -> int:
         """Add a job, and return its id. After an `IndefiniteError` it may have been added."""
-        appends = self._appends(codec.encode(value, self._type))
+        appends = self._appends(codec.Written(value, self._type).data)
         id: int = (await self._store.txn(then=appends)).results[0]
         return id
 

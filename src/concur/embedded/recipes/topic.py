@@ -197,7 +197,7 @@ class AsyncTopic(Recipe):
     def _append(self, key: Any, value: Any, turn: int) -> Append:
         """Return the write of a record. Without a key, `turn` selects the partition."""
         spread = turn if key is None else zlib.crc32(codec.encode_key(key))
-        data = codec.encode((key, codec.encode(value, self._type)))
+        data = codec.encode((key, codec.Written(value, self._type).data))
         return Append(self._logs[spread % self.partitions], data)
 
 
@@ -339,7 +339,7 @@ class AsyncBatch:
         """Set `key` in the dict `target` when the batch commits."""
         if not isinstance(target, AsyncDict):
             raise BadInput(f"put: {target!r:.60}, expected node.dict(...) before the key")
-        self._puts[target._key(key, is_new=True)] = target._written(value)
+        self._puts[target._key(key, is_new=True)] = target._written(key, value)
 
     async def commit(self, *operations: Operation) -> bool:
         """Atomically advance the group's offset, and write the output and the store's `operations`.

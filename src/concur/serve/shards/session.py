@@ -340,7 +340,7 @@ class AsyncTransaction:
             return
         before = self.writes.get(key) or (self.reads[key].value if key in self.reads else None)
         try:
-            written = codec.Written(value, type or values.type_of(value))
+            written = values.written(key, value, type)
             data = written.over(values.unwrap(before), key) if before else written.data
             self._write(key, encode(value) if values.is_plain(value) else values.wrap(data))
         except BadInput as error:

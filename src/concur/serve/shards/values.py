@@ -10,7 +10,7 @@ from types import NoneType
 from typing import Any
 
 from concur._codec import codec
-from concur._codec.leaves import LEAVES
+from concur._codec.leaves import LEAVES, Unfit, plain
 from concur._codec.records import record_class
 from concur._codec.trees import COLLECTIONS
 from concur._internal.inputs import DEPTH_MAX
@@ -38,11 +38,14 @@ def type_of(value: Any) -> Any:
 
     Raises BadInput if the value does not show its type: an untyped write would erase fields.
     """
-    return _common_type([value], DEPTH_MAX)
+    try:
+        return _common_type([value], DEPTH_MAX)
+    except Unfit as error:
+        raise BadInput(str(error)) from None
 
 
 def _common_type(values: Iterable[Any], levels: int) -> Any:
-    distinct = {id(each): each for each in values}.values()
+    distinct = [*map(plain, {id(each): each for each in values}.values())]
     classes = {each.__class__ for each in distinct}
     if classes <= LEAVES or not levels:  # the codec refuses deeper values
         return None
@@ -63,6 +66,12 @@ def _undeclared_parts(value: Any) -> Iterable[Any]:
         return [getattr(value, each.name, None) for each in fields(value)]
     parts: Iterable[Any] = value.values() if kind is dict else value if kind in COLLECTIONS else ()
     return parts
+
+
+def written(key: str, value: Any, kind: Any) -> codec.Written:
+    """Return the checked copy of a value for `key`. Raises BadInput."""
+    room = VALUE_LENGTH_MAX - len(MARK)
+    return codec.Written(value, kind or type_of(value), place=key, bytes_max=room)
 
 
 def wrap(encoding: bytes) -> bytes:

@@ -1,0 +1,161 @@
+"""Build the program's instances from a fitted tree, and fill in the fields that it lacks."""
+
+from collections import defaultdict
+from collections.abc import Set
+from contextlib import suppress
+from typing import Any
+from uuid import UUID
+
+from concur._codec.fitting import Fitter
+from concur._codec.leaves import TIMES, Unfit
+from concur._codec.packing import is_filled
+from concur._codec.plans import Plan
+from concur._codec.records import Default, Field, Mapped, Model, RecordClass
+from concur._codec.restoring import construct, restore
+from concur._codec.trees import COLLECTIONS, Fields, built, flatten, known
+from concur._codec.writers import Reading, class_name, warn_of_view, warn_once
+
+
+class Builder:
+    """Builds one value. If it `validates`, a class may reject even its own records.
+
+    Attributes
+    ----------
+    instances : list
+        Each instance, with its record.
+    added : list
+        The record and the name of each filled field that the reader may store.
+    must_store : bool
+        Whether another reader might fill one of those differently.
+    """
+
+    must_store = False
+
+    def __init__(self, is_write: bool = False, validates: bool = False) -> None:
+        self._is_write, self._validates = is_write, validates
+        self.instances: list[tuple[Any, Fields]] = []
+        self.added: list[tuple[Fields, str]] = []
+        self._varying: dict[int, set[str]] = defaultdict(set)  # by instance, and never stored
+
+    def build(self, tree: Any) -> Any:
+        """Return the value of `tree`, and add missing fields to the tree. Raises Unfit."""
+        return built(tree, self._instance)
+
+    def _instance(self, tree: Fields, parts: dict[str, Any]) -> Any:
+        record = tree.record
+        values = {k: parts.pop(f.stored) for k, f in record.fields.items() if f.stored in parts}
+        values |= parts
+        absent = [(field, plan) for field, plan in tree.missing if field.stored not in tree]
+        is_untyped = tree.reading is Reading.UNTYPED and type(record) is not Mapped
+        is_dict = self._is_write and tree.instance is None and type(record) is not Mapped
+        is_validated = record.has_validators and (is_untyped or is_dict)
+        for field, _ in absent:
+            if field.default and not is_validated:
+                values[field.name] = field.default.make(values)
+        if is_dict:  # written in place of a record, so the class may change every field
+            tree.missing, absent = (), [*zip(record.fields.values(), tree.plan.parts, strict=True)]
+        if is_untyped:
+            instance = _constructed(tree, values)
+        elif is_validated:
+            instance = construct(record, values)
+        else:
+            instance = self._restored(tree, values, [field.name for field, _ in absent])
+        final = record.values(instance) if absent else values
+        for field, plan in absent:
+            with suppress(Unfit):  # a default need not be storable
+                tree[field.stored] = _tree_of(final[field.name], plan)
+                self._note_added(tree, field, instance)
+        self.instances.append((instance, tree))
+        return instance
+
+    def _restored(self, tree: Fields, values: dict[str, Any], free: list[str]) -> Any:
+        record = tree.record
+        if tree.may_be_renamed and tree.reading is Reading.UNNAMED:
+            warn_once(
+                f"{record.cls.__name__} fills in {free} for a record of an earlier release that "
+                "has other fields; annotate each with concur.Formerly(name) if it was renamed, or "
+                "else with concur.Added()"
+            )
+        written = tree.instance if record.origin in type(tree.instance).__mro__ else None
+        strict = self._validates or tree.reading is Reading.VIEW or not tree.given
+        instance = restore(record, values, free, strict, written)
+        defaulted = [name for name in free if getattr(instance, name, None) is values.get(name)]
+        record.mark_unset(instance, ",".join([tree.unset or "", *defaulted]))
+        return instance
+
+    def _note_added(self, tree: Fields, field: Field, instance: Any) -> None:
+        varies = not _is_literal(field.default, getattr(instance, field.name))
+        if _may_store(tree, field):
+            self.added.append((tree, field.stored))
+            self.must_store |= varies
+        elif varies and (field.default or tree.record.hooks):
+            self._varying[id(instance)].add(field.stored)
+            effect = f"its default for {field.name} is not stored, and may differ at each read"
+            remedy = "to store it, annotate the field with concur.Added()"
+            warn_of_view(tree.record, tree.writer, effect, remedy)
+
+    def matches(self, tree: Any, other: Any) -> bool:
+        """Return whether a tree of the built value equals `other`, apart from varying defaults."""
+        if known(tree) == known(other):
+            return True
+        is_branch = isinstance(tree, (dict, *COLLECTIONS))
+        if not is_branch or type(tree) is not type(other) or len(tree) != len(other):
+            return False
+        if isinstance(tree, Set):
+            return all(any(self.matches(ours, theirs) for theirs in other) for ours in tree)
+        if not isinstance(tree, dict):
+            return all(map(self.matches, tree, other))
+        names = set(tree)
+        if type(tree) is Fields:
+            if tree.record.tag != other.record.tag:
+                return False
+            names -= self._varying[id(tree.instance)]
+        return all(name in other and self.matches(tree[name], other[name]) for name in names)
+
+
+def _constructed(tree: Fields, values: dict[Any, Any]) -> Any:
+    """Pass an untyped record through its class, and update the tree with the results."""
+    record = tree.record
+    fields = zip(record.fields.values(), tree.plan.parts, strict=True)
+    simple = [(f, plan) for f, plan in fields if f.stored in tree.given and not plan.has_records]
+    if type(record) is Model:  # its validators expect the input as it was, and know aliases
+        values |= {name: tree.given[name] for name in tree.unknown}
+        for field, plan in simple:
+            if not field.convert and not any(each.custom for each in plan.reachable):
+                values[field.name] = built(tree.given[field.stored])
+    instance = construct(record, values)
+    for field, plan in simple:
+        stored = tree[field.stored]
+        try:
+            tree[field.stored] = _tree_of(getattr(instance, field.name), plan)
+        except Unfit as error:
+            if type(record) is not Model and getattr(instance, field.name) is values[field.name]:
+                raise error.inside(f".{field.name}") from None  # no converter has made it fit
+        if known(tree[field.stored]) != known(stored):
+            warn_once(
+                f"{record.cls.__name__} has changed {field.name} in a record that was written "
+                "without a type; if the field was converted already, write it with type="
+            )
+    return instance
+
+
+def _tree_of(value: Any, plan: Plan) -> Any:
+    return Fitter().fit(flatten(value, True), plan)
+
+
+def _may_store(tree: Fields, field: Field) -> bool:
+    """Return whether a reader may add its default for `field` to the stored record."""
+    if tree.reading in (Reading.OWN, Reading.UNNAMED):
+        return not tree.may_be_renamed
+    if field.is_added and class_name(tree.writer) is None:
+        return True
+    # Programs of 0.4 give each version its own name. Only dataclasses may be views from 0.3.
+    knows_all = all(is_filled(tree.packed, name) for name in tree.unknown)
+    return knows_all and type(tree.record) is not RecordClass
+
+
+def _is_literal(default: Default | None, value: Any) -> bool:
+    """Return whether every reader fills in `value`. A time or an id may be drawn at import."""
+    if isinstance(value, (*TIMES, UUID)) or (type(value) is float and value != round(value, 4)):
+        return False
+    return bool(default and default.is_constant and default.make({}) == value)

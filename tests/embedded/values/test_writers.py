@@ -1,0 +1,207 @@
+"""How a class reads its own records, another class's, plain dicts and those of earlier releases."""
+
+from copy import copy
+from dataclasses import dataclass, field, make_dataclass, replace
+from datetime import date
+from typing import Annotated
+from uuid import UUID, uuid4
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+
+from concur import Added, BadInput, Formerly, Undecodable
+from concur._codec.codec import Read, Written, decode, encode
+from concur._codec.writers import warn_once
+from tests.embedded.values.classes import Box, Cat, Dog
+
+
+def version(*more, name="User"):
+    return make_dataclass(name, [("id", int), ("name", str), *more])
+
+
+def card(annotation=UUID):
+    return "card", annotation, field(default_factory=uuid4)
+
+
+def write(value, kind=None, over=None, place="k"):
+    written = Written(value, kind or type(value), place=place)
+    return written.over(over, place) if over else written.data
+
+
+def read(data, kind):
+    return Read(data, kind, place="k").value
+
+
+Old, New, Public = version(), version(("is_admin", bool, False)), version(name="Public")
+ANN = write(New(1, "ann", True))
+
+
+@pytest.fixture(autouse=True)
+def forget_warnings():
+    warn_once.cache_clear()
+
+
+@pytest.mark.parametrize("cls", [Old, Public])
+def test_unknown_fields_stay_under_their_key_until_the_id_changes(cls):
+    assert read(write(cls(1, "anne"), over=ANN), New) == New(1, "anne", True)
+    assert read(write(cls(2, "ann"), over=ANN), New) == New(2, "ann", False)
+
+
+def test_a_view_without_the_id_cannot_change_it():
+    account, login = version(("key", str)), make_dataclass("Login", [("key", str)])
+    data = write(login("new"), over=write(account(1, "ann", "old")))
+    assert read(data, account) == account(1, "ann", "new")
+
+
+def test_unknown_fields_follow_only_the_very_instance():
+    ann = read(ANN, Old)
+    moved = [read(write(x, place="other"), New) for x in (ann, copy(ann), replace(ann))]
+    assert [each.is_admin for each in moved] == [True, False, False]
+
+
+@pytest.mark.parametrize("stored", [ANN, write(decode(ANN)), encode(decode(ANN))])
+def test_a_view_exposes_nothing_even_after_it_has_written(stored, caplog):
+    edited = write(read(stored, Public), over=stored)
+    assert (decode(edited), caplog.messages) == (decode(stored), [])
+    for data in stored, edited:
+        assert decode(write(read(data, Public), place="other")) == {"id": 1, "name": "ann"}
+    assert ["not copied" in each for each in caplog.messages] == [True]
+
+
+@pytest.mark.parametrize("stored", [ANN, write(Old(1, "ann")), write(decode(ANN))])
+def test_a_report_writes_nothing_and_its_cas_can_succeed(stored):
+    row = version(card(), name="Row")
+    seen, again = read(stored, row), Read(stored, row)
+    assert again.completed is None
+    assert again.equals(Written(seen, row))
+    assert not again.equals(Written(replace(seen, name="bob"), row))
+    assert not Read(write(again.value, over=stored), row).equals(Written(seen, row))
+
+
+def test_a_declaration_makes_a_reader_store_its_default(caplog):
+    stored = write(Old(1, "ann"))
+    assert not Read(stored, version(card(), name="Member")).completed
+    assert "@concur.Formerly('User')" in caplog.text
+    renamed = Formerly("User")(version(card(), name="Member"))
+    added = version(card(Annotated[UUID, Added()]))
+    for data, cls in (stored, renamed), (write(decode(stored)), added):
+        first = Read(data, cls)
+        assert read(first.completed, cls) == first.value
+
+
+def test_a_wider_model_stores_its_default_and_the_next_release_still_reads():
+    default = pydantic.Field(default_factory=uuid4)
+    wider = pydantic.create_model("UserV2", id=int, name=str, card=(UUID, default))
+    first = Read(write(Old(1, "ann")), wider)
+    for data in first.completed, write(Old(1, "ann"), over=first.completed):
+        assert (read(data, wider).card, read(data, New)) == (first.value.card, New(1, "ann"))
+    assert not Read(ANN, wider).completed
+
+
+def test_a_renamed_class_keeps_its_place_in_a_union():
+    hound = Formerly("Dog")(make_dataclass("Hound", [("name", str)]))
+    for data in write(Dog("a")), write(Dog("a"), Cat | Dog):
+        assert read(data, Cat | hound) == hound("a")
+    assert read(write(hound("a"), Cat | hound), Cat | Dog) == Dog("a")
+    with pytest.raises(BadInput, match="former name"):
+        Formerly(convert=str)(hound)
+
+
+def check(self):
+    if self.amount <= 0:
+        raise ValueError("the amount must be positive")
+    self.amount *= 100
+
+
+@dataclass
+class Data:
+    amount: int
+    note: str = ""
+    __post_init__ = check
+
+
+class Struct(msgspec.Struct):
+    amount: int
+    note: str = ""
+    __post_init__ = check
+
+
+@attrs.define
+class Attrs:
+    amount: int = attrs.field(converter=lambda x: x * 100, validator=attrs.validators.gt(0))
+    note: str = ""
+
+
+Cents = Annotated[pydantic.PositiveInt, pydantic.AfterValidator(lambda x: x * 100)]
+Model = pydantic.create_model("Model", amount=Cents, note=(str, ""))
+
+
+@pydantic.dataclasses.dataclass
+class Checked:
+    amount: Cents
+    note: str = ""
+
+
+@pytest.mark.parametrize("cls", [Data, Struct, Attrs, Model, Checked])
+@pytest.mark.parametrize("more", [{"note": ""}, {"trace": "7f"}])
+def test_untyped_data_passes_through_the_class_exactly_once(cls, more):
+    kind, expected = list[cls], [cls(amount=5)]
+    found = Read(stored := write([{"amount": 5, **more}]), kind, place="k")
+    assert (found.value, found.equals(Written(expected, kind))) == (expected, True)
+    again = write(found.value, kind, over=stored)
+    assert read(again, kind) == expected
+    assert decode(again) == [{"amount": 500, "note": "", **more}]
+    for bad in {"amount": -5, **more}, {"amount": 5, "note": []}, more:
+        with pytest.raises(Undecodable):
+            read(write([bad]), kind)
+
+
+def test_a_model_validates_the_input_as_it_was_given():
+    class Sale(pydantic.BaseModel, strict=True):
+        user_id: int = pydantic.Field(alias="userId")
+        day: Annotated[date, pydantic.BeforeValidator(date.fromisoformat)]
+        tags: Annotated[list[str], pydantic.BeforeValidator(lambda text: text.split())]
+
+    given = {"day": "2020-01-02", "tags": "a b"}
+    for name in "userId", "user_id":
+        assert read(write({name: 1, **given}), Sale) == Sale(userId=1, **given)
+
+
+def test_a_dataclass_names_itself_without_a_type():
+    assert read(Written([Data(5)]).data, list[Data]) == [Data(5)]
+    assert read(write(Box(Data(5))), Box[Data]) == Box(Data(5))
+    unchecked = make_dataclass("Unchecked", [("amount", int)])(-5)
+    for data, cls in (Written(unchecked).data, Model), (write(unchecked), Data):
+        with pytest.raises(Undecodable, match="rejects its fields"):
+            read(data, cls)
+
+
+FIELDS = b"\xa2id\x01\xa4name\xa3ann\xa8is_admin\xc3"
+
+
+def test_named_records_still_open():
+    assert ANN == b"\x01\x99\x04\xa2id\xa5@User" + FIELDS
+    assert write(decode(ANN)) == b"\x01\x99\x04\xa2id\xa1@" + FIELDS
+    filled = b"\x01\x99\x04\xa2id\xaf+is_admin,@User" + FIELDS
+    assert read(filled, version(("locale", str, "en"))).locale == "en"
+
+
+def test_records_of_earlier_releases_keep_their_reading(caplog):
+    stamped, bare = b"\x01\x99\x04\xa2id\xc4\x0812345678" + FIELDS, b"\x01\x97\x04" + FIELDS
+    other = version(("locale", str, "en"), name="Other")
+    with pytest.raises(Undecodable, match="Formerly"):
+        read(stamped, other)
+    assert decode(write(read(stamped, Public), place="other"))["is_admin"]
+    assert read(bare, other) == read(bare, other) == other(1, "ann")
+    assert ["fills in ['locale']" in each for each in caplog.messages] == [True]
+    assert read(b"\x01\x93\x04\xa6amount\x64", Data) == Data(1)
+    for data in stamped, bare:
+        assert Read(data, version(("is_admin", bool), card(), name="Other")).completed
+
+
+def test_names_take_no_value_past_its_limit(caplog):
+    bare = encode(cats := [Cat("a")] * 9, list[Cat])
+    assert Written(cats, list[Cat], bytes_max=len(bare)).data == bare
+    assert "size limit" in caplog.text
