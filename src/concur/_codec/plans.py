@@ -17,6 +17,11 @@ from concur._internal.graphs import reachable
 
 Scope = tuple[tuple[Any, "Plan"], ...]
 """The values of type variables. An entry for `Enum` stands for every enum."""
+ERASED: Any = ((typing.TypeVar, None),)
+"""The scope of replicated objects, in which type variables and recursive references are `Any`.
+
+Its plans are not cached, because fingerprints tell `A | B` from the equal `B | A`.
+"""
 
 _KINDS: dict[Any, Any] = {
     abc.Mapping: dict, abc.MutableMapping: dict, abc.Set: set, abc.MutableSet: set,
@@ -32,7 +37,8 @@ class Plan:
 
     def __init__(self, annotation: Any, scope: Scope, limits: tuple[Any, ...]) -> None:
         origin = get_origin(annotation) or annotation
-        self.kind: Any = _KINDS.get(origin, origin)
+        self.annotation, self.origin = annotation, origin
+        self.kind: Any = Any if _is_validator(origin) else _KINDS.get(origin, origin)
         self.arguments, self.limits, self._scope = get_args(annotation), limits, scope
         self.custom = REGISTERED.get(origin)
         is_mapped = hasattr(origin, "__required_keys__")
@@ -47,8 +53,11 @@ class Plan:
     @cached_property
     def parts(self) -> "list[Plan]":
         """The plans of the items, the alternatives or the fields."""
-        if self.kind is typing.Literal or self.custom:
+        if self.kind in (typing.Literal, Any) or self.custom:
             return []
+        if self._scope[:1] == ERASED and (self.record or hasattr(self.kind, "_fields")):
+            hints = self.record.hints.values() if self.record else self.arguments
+            return [plan_of(each, (*self._scope, (self.kind, self))) for each in hints]
         if not self.record:
             return [plan_of(each, self._scope) for each in self.arguments if each is not ...]
         scope = _bound(self.kind, self.arguments, self._scope)
@@ -121,6 +130,12 @@ class Plan:
         return xxh3_64_digest(repr(layout).encode())
 
 
+def _is_validator(origin: Any) -> bool:
+    """Return whether `origin` only selects a validator, as EmailStr and JsonValue do."""
+    is_pydantic = getattr(origin, "__module__", "").startswith("pydantic.")
+    return is_pydantic and not (record_class(origin) or is_textual(origin) or origin in REGISTERED)
+
+
 def _bound(generic: Any, arguments: tuple[Any, ...], scope: Scope) -> Scope:
     pairs = zip(getattr(generic, "__parameters__", ()), arguments, strict=False)
     return tuple((variable, plan_of(argument, scope)) for variable, argument in pairs)
@@ -129,9 +144,11 @@ def _bound(generic: Any, arguments: tuple[Any, ...], scope: Scope) -> Scope:
 def plan_of(annotation: Any, scope: Scope = (), limits: tuple[Any, ...] = ()) -> Plan:
     """Return the plan of `annotation`."""
     try:
-        return _resolve(annotation, scope, limits)
+        if scope[:1] != ERASED:
+            return _resolve(annotation, scope, limits)
     except TypeError:  # `Annotated` may hold something unhashable
-        return _resolve.__wrapped__(annotation, scope, limits)
+        pass
+    return _resolve.__wrapped__(annotation, scope, limits)
 
 
 def forget_plans() -> None:
@@ -144,16 +161,19 @@ def _resolve(annotation: Any, scope: Scope, limits: tuple[Any, ...]) -> Plan:
     origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
     if isinstance(annotation, Unfit):
         raise Unfit(*annotation.args)
+    is_erased = scope[:1] == ERASED
+    if is_erased and (type(origin) in (typing.TypeVar, typing.ForwardRef) or origin in dict(scope)):
+        return plan_of(Any)
     if isinstance(annotation, typing.TypeVar):
         return dict(scope).get(annotation) or plan_of(annotation.__bound__ or Any)
     if isinstance(annotation, EnumType) and Enum in dict(scope):
         return dict(scope)[Enum]
-    is_pydantic = getattr(origin, "__module__", "").startswith("pydantic.")
-    if is_pydantic and not (record_class(origin) or is_textual(origin) or origin in REGISTERED):
-        return plan_of(Any)  # EmailStr, JsonValue and the like only select a validator
+    if _is_validator(origin):
+        return Plan(annotation, scope, limits) if is_erased else plan_of(Any)
     if origin in _WRAPPERS and arguments:
         limits += tuple(each for each in arguments if isinstance(each, msgspec.Meta))
         return plan_of(arguments[0], scope, limits)
     if inner := getattr(origin, "__supertype__", None) or getattr(origin, "__value__", None):
-        return plan_of(inner, _bound(origin, arguments, scope), limits)  # NewType, or an alias
+        scope = (*scope, (origin, plan_of(Any))) if is_erased else _bound(origin, arguments, scope)
+        return plan_of(inner, scope, limits)  # NewType, or an alias
     return Plan(annotation, scope, limits)

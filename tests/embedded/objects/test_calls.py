@@ -126,7 +126,7 @@ def cycle(self):
         (lambda s: setattr(s, "other", {1 << 70}), "(71|over 64) bits"),
         (lambda s: setattr(s, "other", {float("nan")}), "NaN"),
         (lambda s: setattr(s, "other", "\ud800"), "surrogate"),
-        (lambda s: setattr(s, "other", datetime(2024, 1, 1, tzinfo=tzinfo())), "named time zone"),
+        (lambda s: setattr(s, "other", datetime(2024, 1, 1, tzinfo=tzinfo())), "time zone"),
         (lambda s: setattr(s, "other", dataclasses.make_dataclass("Odd", [])()), "a Odd"),
         (lambda s: setattr(s, "mode", "ajar"), "bank.mode: 'ajar', expected 'closed' . 'open'"),
         (lambda s: setattr(s, "audit", (1, 2)), "a tuple of length 2, expected None"),

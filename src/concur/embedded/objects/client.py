@@ -157,7 +157,7 @@ class AsyncObject:
             for _ in range(OFFERS_MAX):
                 result = await self._route.call(mode, method, data, self._timeout_s, offer)
                 if code is None or result[0] != execution.NEEDS_DEFAULTS:
-                    return unpack(result, code, where)
+                    return unpack(result, code, where, method)
                 mode, offer = "command", defaults.offer(code, result[1])
                 if len(offer) > VALUE_BYTES_MAX:
                     break
@@ -204,11 +204,12 @@ def _remember(note: Note) -> None:
             del _LENIENT.notes[id(_pinned.popleft())]
 
 
-def unpack(result: Result, code: Code | None, where: str = "") -> Any:
+def unpack(result: Result, code: Code | None, where: str = "", method: str = "") -> Any:
     """Return the value in the `result` of the call `where`, or raise the error in it."""
     status, node = result[0], stored.decode(result[1])
+    shape = code.methods[method].result if code and method in code.methods else ANY
     if status == execution.OK and type(node) in LEAVES:
-        return node
+        return shape.make_all(node)
     schema = Schema.like(code.schema if code else _LENIENT, lenient=True, extended=True)
     try:
         value = schema.thaw(node)
@@ -225,7 +226,7 @@ def unpack(result: Result, code: Code | None, where: str = "") -> Any:
         if note.unknown or note.filled:
             _remember(note)
     if status == execution.OK:
-        return value
+        return shape.make_all(value)
     if status == execution.MISMATCH:
         raise execution.CodeMismatch(value)
     if status == execution.PENDING:

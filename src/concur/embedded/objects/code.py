@@ -15,7 +15,7 @@ from concur._codec.records import record_class
 from concur.embedded.objects.class_state import Initial
 from concur.embedded.objects.fingerprint import Description, digest
 from concur.embedded.objects.schema import Schema
-from concur.embedded.objects.shapes import Shape, is_named, shape_of
+from concur.embedded.objects.shapes import Recent, Shape, is_named, shape_of
 from concur.embedded.objects.stored import Member, encode
 from concur.errors import BadInput
 
@@ -26,11 +26,12 @@ _RESERVED = ("local", "with_timeout")
 
 
 class Method(NamedTuple):
-    """A command or query: its signature without `self`, and the shape of each parameter."""
+    """A command or query: its signature without `self`, and the shapes of its values."""
 
     read_only: bool
     signature: inspect.Signature
     shapes: dict[str, Shape]
+    result: Shape
 
 
 class Code:
@@ -65,8 +66,12 @@ class Code:
             self._register(kind, description)
         for kind in description.named:  # these may be helpers that are never stored
             with suppress(Exception):
-                self._register(kind, description)
+                self._register(kind, description, is_helper=True)
         initial = {name: getattr(cls, name) for name in self.fields if hasattr(cls, name)}
+        for name, value in initial.items():
+            if hasattr(value, "__missing__") and not self.fields[name].classes:
+                problem = f"would read back as a dict; annotate it as a {type(value).__name__}"
+                raise Unfit(problem).inside(f".{name}")
         self.defaults = Schema.like(self.schema).freeze_fields(initial, self.fields, 0)
         self.errors = description.errors
         groups = [(name, {name: shape}) for name, shape in self.fields.items()]
@@ -106,7 +111,7 @@ class Code:
         description.add("classes", [self.cls, *self.schema.classes.values()])
         return description.lines
 
-    def _register(self, kind: type, description: Description) -> None:
+    def _register(self, kind: type, description: Description, is_helper: bool = False) -> None:
         """Add a record or an enum to the schema, with the classes that its fields use."""
         name, extended = kind.__name__, self.schema.extended
         if not is_named(kind, extended):
@@ -123,6 +128,8 @@ class Code:
             shapes = _field_shapes(kind, nested, extended)
             if not extended and not all(is_named(each, False) for each in nested):
                 raise Unfit(f"{name} needs an extended schema")
+            if is_helper and Recent in nested:
+                raise Unfit(f"{name} is not in the fingerprints of release 0.4")
             self.schema.fields[name] = shapes
             for field in record.fields.values() if extended else ():
                 if field.default and field.default.is_constant:
@@ -137,7 +144,7 @@ class Code:
             self.schema.own_equality.add(name)
         description.add(name, kind)
         for each in nested:
-            self._register(each, description)
+            self._register(each, description, is_helper)
 
 
 def _equals_its_value(kind: Any) -> bool:
@@ -224,11 +231,11 @@ def _field_shapes(cls: type, named: list[type], extended: bool = False) -> dict[
     hints = {} if extended else _hints(cls)
     if record := record_class(cls):
         hints = {f.stored: hints.get(f.name, f.annotation) for f in record.fields.values()}
-    shapes, unchecked = {}, (Enum,) if record and record.holds_enum_values else ()
+    shapes, checks_enums = {}, not (record and record.holds_enum_values)
     for name, hint in hints.items():
         if (typing.get_origin(hint) or hint) not in (ClassVar, typing.Final):
             try:
-                shapes[name] = shape_of(hint, named, unchecked)
+                shapes[name] = shape_of(hint, named, checks_enums)
             except Unfit as error:
                 owner = f" uses {cls.__name__}" if record else ""
                 raise error.inside(f"{owner}.{name}") from None
@@ -253,8 +260,8 @@ def _method(name: str, function: Any, named: list[type]) -> Method:
             elif parameter.kind is parameter.VAR_KEYWORD:
                 hint = dict[str, hint]
             shapes[parameter.name] = shape_of(hint, named)
-        shape_of(hints.get("return"), named)
+        result = shape_of(hints.get("return"), named)
     except Unfit as error:
         raise error.inside(f".{name}") from None
     read_only: bool = function.__concur_read_only__  # type: ignore[attr-defined]
-    return Method(read_only, inspect.Signature(parameters), shapes)
+    return Method(read_only, inspect.Signature(parameters), shapes, result)

@@ -7,6 +7,7 @@ Keys and members that the method has had are compared with their stored forms in
 """
 
 import dis
+import json.encoder
 import sys
 from collections.abc import (
     Callable,
@@ -20,7 +21,7 @@ from collections.abc import (
     ValuesView,
 )
 from copy import deepcopy
-from functools import reduce
+from functools import cache, reduce
 from math import prod
 from operator import index as to_index
 from typing import TYPE_CHECKING, Any, ClassVar, Self
@@ -326,9 +327,9 @@ class _Keyed(Draft):
         if id(stored) in self._keys:
             return self._keys[id(stored)][1]
         if key is _ABSENT:
-            key = self._schema.open(stored, ANY, self._depth + 1)
+            key = self._shapes[0].make_all(self._schema.open(stored, ANY, self._depth + 1))
         if self._schema.extended and (
-            type(stored) is Record or (type(stored) is tuple and stored != key)
+            type(stored) is Record or (type(stored) is tuple and not unchanged(stored, key))
         ):
             self._keys[id(stored)] = self._keys[id(key)] = stored, key
         return key
@@ -567,6 +568,25 @@ class DraftSet(_Keyed, MutableSet[Any]):
 
     def issuperset(self, other: Iterable[Any]) -> bool:
         return all(value in self for value in other)
+
+
+@cache
+def support_json() -> None:
+    """Let the C encoder of `json` take drafts for dicts and lists, as its Python encoder does.
+
+    It would pass them to `default`, and `default=str` would export their `repr`. Drafts cannot
+    inherit from the built-in types instead, because all other C code would then see them as empty.
+    """
+
+    def make_encoder(markers: Any, default: Any, *options: Any) -> Any:
+        def convert(value: Any) -> Any:
+            is_draft = type(value) in (DraftDict, DraftList) and value._schema.extended
+            return value.copy() if is_draft else default(value)
+
+        return original(markers, convert, *options)
+
+    if original := vars(json.encoder)["c_make_encoder"]:
+        vars(json.encoder)["c_make_encoder"] = make_encoder
 
 
 def sorted_keys(keys: Iterable[Any]) -> list[Any]:

@@ -26,6 +26,7 @@ from msgspec.structs import astuple, replace
 from concur._codec.leaves import Unfit
 from concur.embedded.objects import defaults, layout, stored
 from concur.embedded.objects.code import Code, Method, versions_of
+from concur.embedded.objects.drafts import support_json
 from concur.embedded.objects.requests import VALUE_BYTES_MAX, ObjectHead, ObjectRequest
 from concur.embedded.objects.schema import Schema
 from concur.embedded.objects.state import (
@@ -407,6 +408,7 @@ def run_method(
     sent, added = stored.decode(arguments), defaults.added(code, offer) if offer else []
     for kind, *_ in added:
         schema.widen(kind)
+    support_json()
     heir = None
     while True:  # at most twice; see `Inheritance`
         args, kwargs = _arguments(schema, method, where, sent)
@@ -438,11 +440,15 @@ def _arguments(schema: Schema, method: Method, where: str, sent: Any) -> tuple[A
     """Return the positional and the keyword arguments. Raises TypeError unless they fit."""
     try:
         args, kwargs = schema.thaw(sent)
-        for name, value in method.signature.bind(*args, **kwargs).arguments.items():
+        bound = method.signature.bind(*args, **kwargs)
+        for name, value in bound.arguments.items():
             try:
-                schema.freeze(value, method.shapes[name])
+                schema.freeze(value, shape := method.shapes[name])
             except Unfit as error:
                 raise error.inside(f"argument {name}") from None
+            if shape.classes is not None:
+                bound.arguments[name] = shape.make_all(value)
+                args, kwargs = bound.args, bound.kwargs
     except TypeError as error:
         raise TypeError(f"{where}: {error}") from None
     return args, kwargs

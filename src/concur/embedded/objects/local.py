@@ -104,7 +104,7 @@ class _Local:
         self._fields = Schema.like(code.schema).freeze_fields(initial, code.fields, 0)
 
     def show(self, name: str) -> Any:
-        return self._shown.thaw(self._fields[name])
+        return self.code.fields[name].make_all(self._shown.thaw(self._fields[name]))
 
     def call(self, instance: Any, method: str, args: Any, kwargs: Any) -> Any:
         code, name, attributes = self.code, self.code.cls.__name__, self.attributes
@@ -124,7 +124,7 @@ class _Local:
         if new is not old:
             self._fields, self._shown = dict(new.fields.items()), _showing(code, schema.held)
             attributes.update({each: self.show(each) for each in attributes if each in code.fields})
-        return unpack((OK, result), code, where)
+        return unpack((OK, result), code, where, method)
 
     def _invoke(self, instance: Any, function: Any, target: Any, /, *args: Any, **kw: Any) -> Any:
         """Run a method. A spy or a callback that uses `instance` meanwhile gets the same drafts."""

@@ -13,7 +13,17 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple, Self
 from zoneinfo import ZoneInfo
 
-from concur._codec.leaves import LEAVES, PARSERS, STORABLE, Unfit, is_textual, with_standard_zone
+from concur._codec import leaves
+from concur._codec.leaves import (
+    LEAVES,
+    PARSERS,
+    REGISTERED,
+    STORABLE,
+    TIMES,
+    Unfit,
+    is_textual,
+    with_standard_zone,
+)
 from concur._codec.pairing import KEYS
 from concur._codec.records import Model, RecordClass, record_class
 from concur._codec.restoring import check_derived, check_discarded
@@ -245,7 +255,7 @@ class Schema:
         if self.amended and id(value) in self.amended:
             return self.amended[id(value)]
         node = self._freeze_composite(value, kind, shape, depth)
-        if self.origins is not None:
+        if self.origins is not None and type(node) not in LEAVES:
             self.sources[id(node)] = node, value
         return node
 
@@ -260,12 +270,15 @@ class Schema:
             if self.lenient and isinstance(value, Unknown):
                 fields = self.freeze_fields(vars(value), dict.fromkeys(vars(value), ANY), depth)
                 return Record(kind.__name__, tuple(fields.items()))
-            if not (self.extended and (kind is frozenset or is_textual(kind))):
-                raise Unfit(f"a {kind.__name__} cannot be stored, expected {STORABLE}")
+            if not (
+                self.extended and (kind is frozenset or kind in REGISTERED or is_textual(kind))
+            ):
+                return self._freeze_subclass(value, shape, depth)
             if self.is_mixed:
                 raise Unfit(f"a {kind.__name__} cannot be stored until all nodes upgrade Concur")
             if kind is not frozenset:
-                if not self.fits(node := texts.box(value), shape):
+                node = texts.box(value, lambda x: self.freeze(x, ANY, depth + 1))
+                if not self.fits(node, shape):
                     raise Unfit(f"{value!r:.40}, expected {shape.text}")
                 return node
         items = shape.of_tuple(len(value)) if kind is tuple else shape.items(kind)
@@ -293,6 +306,16 @@ class Schema:
             return StoredDict.of(True, [(key, None) for key in keys])
         values = [self.freeze_item(key, x, items[1].at(key), depth) for key, x in value.items()]
         return StoredDict.of(False, zip(keys, values, strict=True))
+
+    def _freeze_subclass(self, value: Any, shape: Shape, depth: int) -> Any:
+        """Freeze the built-in value that equals `value`, such as the dict for a Counter."""
+        copy = leaves.plain(value) if self.extended else value
+        is_other_key = type(copy) in (str, bytes) and value.__hash__ and hash(copy) != hash(value)
+        if copy is value or is_other_key:
+            raise Unfit(f"a {type(value).__name__} cannot be stored, expected {STORABLE}")
+        node = self.freeze(copy, shape, depth)
+        _, read = self.thawed.get(id(value), (value, None))
+        return read if read and encode(read) == encode(node) else node
 
     def freeze_item(self, key: Any, value: Any, shape: Shape, depth: int) -> Any:
         """Freeze the item at `key` of a container that is at `depth`."""
@@ -398,6 +421,12 @@ class Schema:
     def open(self, node: Any, shape: Shape, depth: int) -> Any:
         """Return the stored value `node`, which fits `shape`, with drafts for its containers."""
         kind = type(node)
+        if shape.classes is not None:
+            value = self.open(node, shape._replace(classes=None), depth)
+            made = shape.make_all(value) if type(value) is frozenset else shape.make(value)
+            if kind is StoredDict and made is not value:
+                self.thawed[id(made)] = made, node
+            return made
         if kind is StoredDict or kind is StoredList:
             draft = DraftList if kind is StoredList else DraftSet if node.is_set else DraftDict
             return draft._open(node, self, shape.items(draft._kind) or (ANY, ANY), depth)
@@ -442,15 +471,21 @@ class Schema:
             return self._member(node) if is_known or not self.lenient else node.name
         if node.kind == UNSET:
             return self.thaw(node.fields[0][1], plain)
-        if node.kind == TEXT and self.lenient and not self.classes:
-            return texts.unbox_if_known(*[each for _, each in node.fields])
+        if node.kind == TEXT and (self.extended or self.lenient):
+            unbox = texts.unbox_if_known if self.lenient and not self.classes else texts.unbox
+            return unbox(*[self.thaw(each, True) for _, each in node.fields])
         if node.kind in BOXED and self.extended:
             return _UNBOX[node.kind](*[self.thaw(each, plain) for _, each in node.fields])
         if self.lenient and node.kind not in self.fields:
             return _unknown(node.kind)(**{name: self.thaw(each) for name, each in node.fields})
         record = self.record(node.kind)
         plain = plain or type(record) is Model
-        return self._instance(node, record, lambda _, each: self.thaw(each, plain), False)
+        shapes = self.fields[node.kind]
+
+        def read(name: str, each: Any) -> Any:
+            return shapes.get(name, ANY).make_all(self.thaw(each, plain))
+
+        return self._instance(node, record, read, False)
 
     def record(self, name: str) -> RecordClass:
         """Return the record class `name`. Raises Unfit if it is unknown."""
@@ -574,7 +609,7 @@ def _zoned(at: datetime, zone: str, fold: int) -> datetime:
     return at.replace(tzinfo=ZoneInfo(zone), fold=fold)
 
 
-_UNBOX: dict[str, Any] = {**BOXED, BIG_INT: lambda x: int(x, 16), ZONED: _zoned, TEXT: texts.unbox}
+_UNBOX: dict[str, Any] = {**BOXED, BIG_INT: lambda x: int(x, 16), ZONED: _zoned}
 _COLLECTIONS = (list, dict, set, deque, bytearray)
 
 
@@ -595,11 +630,11 @@ def _scalar(value: Any, kind: type, may_box: bool) -> Any:
         if not may_box:
             raise Unfit("NaN, expected a value that equals itself")
         return Record(FLOAT_NAN if kind is float else DECIMAL_NAN, (("text", str(value)),))
-    elif kind is datetime and not isinstance(value.tzinfo, timezone | None):
+    elif kind is TIMES[0] and not isinstance(value.tzinfo, timezone | None):
         if may_box and (standard := with_standard_zone(value)) is not value:
-            return PARSERS[kind](str(standard))
+            return _scalar(standard, kind, may_box)
         if may_box and isinstance(zone := value.tzinfo, ZoneInfo) and zone.key:
-            at = datetime.fromisoformat(str(value))
+            at = PARSERS[kind](str(value))
             return Record(ZONED, (("at", at), ("zone", zone.key), ("fold", value.fold)))
         raise Unfit("a datetime in a named time zone, expected UTC, a fixed offset or none")
     return PARSERS[kind](str(value)) if kind in PARSERS else value

@@ -1,13 +1,18 @@
-"""`Shape`: a type annotation in a form that is cheap to check and equal in all Python versions."""
+"""`Shape`: a `Plan` of the value layer, in the terms of the objects' stored format.
+
+That format knows classes by name, so the shapes of two versions can be compared. Fingerprints and
+layouts store a shape's `text`, which must never change.
+"""
 
 import dataclasses
 import typing
-from collections import abc
+from collections import abc, defaultdict
 from enum import Enum
 from types import UnionType
 from typing import Any, NamedTuple
 
-from concur._codec.leaves import PARSERS, SCALARS, STORABLE, Unfit, is_textual
+from concur._codec.leaves import LEAVES, SCALARS, STORABLE, Unfit, is_textual
+from concur._codec.plans import ERASED, Plan, plan_of
 from concur._codec.records import Mapped, record_class
 from concur.embedded.objects.stored import Member
 
@@ -28,6 +33,9 @@ class Shape(NamedTuple):
     the shapes of its items; None allows everything. `tuple[int, ...]` has one shape for all items,
     and `tuple[int, str]` is listed under the key `(tuple, 2)`. The shape of the values of a
     TypedDict has its `required` keys, and a shape for each key in `by_key`.
+
+    `classes` has the options that a read turns into another class, such as a Counter, with that
+    class and its first arguments. It is None if there are none, here or among the items.
     """
 
     text: str
@@ -35,6 +43,7 @@ class Shape(NamedTuple):
     literals: tuple[Any, ...] = ()
     by_key: "dict[str, Shape] | None" = None
     required: tuple[str, ...] = ()
+    classes: dict[Any, tuple[Any, ...]] | None = None
 
     def at(self, key: Any) -> "Shape":
         """Return the shape of a dict's value at `key`, given that of all its values."""
@@ -50,8 +59,39 @@ class Shape(NamedTuple):
             return repeated[:1] * length
         return self.items((tuple, length))
 
+    def make(self, value: Any) -> Any:
+        """Return the plain `value` as an instance of the class that is declared for it."""
+        kind = (tuple, len(value)) if type(value) is tuple else value.__class__
+        if not self.classes or kind not in self.classes:
+            return value
+        cls, *arguments = self.classes[kind]
+        return cls._make(value) if type(value) is tuple else cls(*arguments, value)
+
+    def make_all(self, value: Any) -> Any:
+        """Like `make`, also for the items of `value`. Mutable containers change in place."""
+        if self.classes is None:
+            return value
+        kind = value.__class__
+        if not (items := self.of_tuple(len(value)) if kind is tuple else self.items(kind)):
+            return self.make(value)
+        if kind is tuple:
+            return self.make(tuple(map(Shape.make_all, items, value)))
+        if kind is dict:
+            made = [(items[0].make_all(k), items[1].at(k).make_all(x)) for k, x in value.items()]
+        else:
+            made = [items[0].make_all(each) for each in value]
+        if kind is frozenset:
+            return frozenset(made)
+        value.clear()
+        (value.extend if kind is list else value.update)(made)
+        return self.make(value)
+
 
 ANY = Shape("Any")
+
+
+class Recent:
+    """Stands, among the classes of an annotation, for one that release 0.4 could not store."""
 
 
 def is_named(kind: Any, extended: bool = True) -> bool:
@@ -63,73 +103,78 @@ def is_named(kind: Any, extended: bool = True) -> bool:
     return isinstance(kind, type) and bool(is_record(kind) or issubclass(kind, Enum))
 
 
-def shape_of(annotation: Any, named: list[type], aliases: tuple[Any, ...] = ()) -> Shape:
-    """Return the shape of `annotation`, and append the classes that it uses to `named`.
+def shape_of(annotation: Any, named: list[type], checks_enums: bool = True) -> Shape:
+    """Return the shape of `annotation`, and append its classes to `named`. Raises Unfit."""
+    return _shape(plan_of(annotation, ERASED), named, checks_enums)
 
-    A recursive alias is unchecked where it refers to itself, as are enums if `aliases` has `Enum`.
-    Raises Unfit for an unsupported type.
-    """
-    if isinstance(annotation, Unfit):
-        raise Unfit(*annotation.args)
-    origin = typing.get_origin(annotation) or annotation or type(None)
-    arguments = typing.get_args(annotation)
-    if origin in (Any, object, *aliases) or isinstance(origin, typing.TypeVar | typing.ForwardRef):
+
+def _shape(plan: Plan, named: list[type], checks_enums: bool) -> Shape:
+    kind, values = plan.kind, plan.arguments
+    if kind is Any:
+        named += {plan.origin} - {Any, object}
         return ANY
-    if origin in (typing.Annotated, typing.Required, typing.NotRequired):
-        return shape_of(arguments[0], named, aliases)
-    is_pydantic = getattr(origin, "__module__", "").startswith("pydantic.")
-    if is_pydantic and not (is_named(origin) or is_textual(origin)):
-        named.append(origin)
-        return ANY  # EmailStr, JsonValue and the like only select a validator
-    if inner := getattr(origin, "__supertype__", None) or getattr(origin, "__value__", None):
-        return shape_of(inner, named, (*aliases, origin))  # NewType, or a `type` statement
-    if origin is typing.Literal and all(type(value) in SCALARS for value in arguments):
-        return Shape(" | ".join(sorted(map(ascii, arguments))), {}, arguments)
-    if origin is typing.Literal and all(isinstance(value, Enum) for value in arguments):
-        named += [typing.Literal, *map(type, arguments)]
-        members = tuple(Member(type(each).__name__, each.name) for each in arguments)
+    if kind in LEAVES:
+        kinds = (float, int) if kind is float else (kind,)
+        return Shape(kind.__name__.removesuffix("Type"), dict.fromkeys(kinds, ()))
+    if kind is typing.Literal and all(type(value) in SCALARS for value in values):
+        return Shape(" | ".join(sorted(map(ascii, values))), {}, values)
+    if kind is typing.Literal and all(isinstance(value, Enum) for value in values):
+        named += [kind, *map(type, values)]
+        members = tuple(Member(type(each).__name__, each.name) for each in values)
         text = " | ".join(sorted(f"{each.kind}.{each.name}" for each in members))
-        return ANY if Enum in aliases else Shape(text, {}, members)
-    if origin in (typing.Union, UnionType):
-        return _union([shape_of(argument, named, aliases) for argument in arguments])
-    if is_named(origin):
+        return Shape(text, {}, members) if checks_enums else ANY
+    if is_named(kind):
+        named.append(kind)
+        return Shape(kind.__name__, {kind.__name__: ()}) if plan.record or checks_enums else ANY
+    if plan.custom or is_textual(kind):
+        named += [kind, Recent] if plan.custom else [kind]
+        return Shape(kind.__name__, {kind: ()})
+    if plan.base:
+        named.append(Recent)
+        make = (kind, plan.factory) if kind is defaultdict else (kind,)
+        shape = _shape(plan.base, named, checks_enums)
+        return shape._replace(classes=dict.fromkeys(shape.options or (), make))
+    parts = [_shape(part, named, checks_enums) for part in plan.parts]
+    shape = _union(parts) if kind is UnionType else _container(plan, parts, named)
+    has_classes = shape is not ANY and any(part.classes is not None for part in parts)
+    return shape._replace(classes=shape.classes or {}) if has_classes else shape
+
+
+def _container(plan: Plan, items: list[Shape], named: list[type]) -> Shape:
+    origin = plan.origin
+    if type(plan.record) is Mapped:
         named.append(origin)
-        if Enum in aliases and issubclass(origin, Enum):
-            return ANY
-        return Shape(origin.__name__, {origin.__name__: ()})
-    if hasattr(origin, "__required_keys__"):
-        named.append(origin)
-        record = Mapped(origin)
-        by_key = {k: shape_of(x, named, (*aliases, origin)) for k, x in record.hints.items()}
-        required = tuple(sorted(field.name for field in record.match(())[1]))
+        by_key = dict(zip(plan.record.hints, items, strict=True))
+        required = tuple(sorted(field.name for field in plan.record.match(())[1]))
         text = ", ".join(f"{k}{'?' * (k not in required)}: {x.text}" for k, x in by_key.items())
         values = ANY._replace(by_key=by_key, required=required)
         return Shape(f"{{{text}}}", {dict: (shape_of(str, named), values)})
-    if origin in SCALARS or origin in PARSERS:
-        kinds = (float, int) if origin is float else (origin,)
-        return Shape(origin.__name__.removesuffix("Type"), dict.fromkeys(kinds, ()))
-    if is_textual(origin):
-        named.append(origin)
-        return Shape(origin.__name__, {origin: ()})
+    text = ", ".join([item.text for item in items] + ["..."] * (... in plan.arguments))
+    if plan.is_row:
+        row, names = (tuple, len(items)), ", ".join(getattr(origin, "_fields", ()))
+        if origin is tuple:
+            return Shape(f"tuple[{text}]", {row: tuple(items)})
+        named.append(Recent)
+        text = f"{origin.__name__}({names})[{text}]"
+        return Shape(text, {row: tuple(items)}, classes={row: (origin,)})
+    name = getattr(origin, "__name__", origin)
     if origin not in _CONTAINERS:
-        name = getattr(origin, "__name__", origin)
         raise Unfit(f"{name} cannot be stored, expected {STORABLE}")
     named += [frozenset] * (origin is frozenset)
-    items = tuple(shape_of(item, named, aliases) for item in arguments if item is not ...)
-    text = ", ".join([item.text for item in items] + ["..."] * (... in arguments))
-    text = f"{origin.__name__}[{text}]" if items else origin.__name__
-    if origin is tuple and items and ... not in arguments:
-        return Shape(text, {(tuple, len(items)): items})
+    text = f"{name}[{text}]" if typing.get_args(plan.annotation) else name
     return Shape(text, dict.fromkeys(_CONTAINERS[origin], (*items, ANY, ANY)[:2]))
 
 
 def _union(shapes: list[Shape]) -> Shape:
     text = " | ".join(sorted(shape.text for shape in shapes))
     options: dict[Any, tuple[Shape, ...]] = {}
+    classes = {kind: x for shape in shapes for kind, x in (shape.classes or {}).items()}
     for shape in shapes:
         if shape.options is None:
             return ANY
         for kind, items in shape.options.items():
-            if options.setdefault(kind, items) != items:
+            is_other_class = classes.get(kind) != (shape.classes or {}).get(kind)
+            if options.setdefault(kind, items) != items or is_other_class:
                 raise Unfit(f"{text} is ambiguous, expected one type for each kind of container")
-    return Shape(text, options, tuple(value for shape in shapes for value in shape.literals))
+    literals = tuple(value for shape in shapes for value in shape.literals)
+    return Shape(text, options, literals, classes=classes or None)

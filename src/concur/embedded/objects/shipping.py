@@ -15,7 +15,7 @@ from typing import Any
 import cloudpickle
 import msgspec
 
-from concur._codec.leaves import Unfit
+from concur._codec.leaves import REGISTERED, Unfit
 from concur._codec.records import record_class
 from concur.embedded.objects.code import Code, versions_of
 from concur.embedded.objects.execution import CodeMismatch
@@ -47,7 +47,7 @@ def dump_classes(objects: Mapping[str, type] | None) -> bytes:
         for module in copied:
             cloudpickle.register_pickle_by_value(module)
         try:
-            _Pickler(file := BytesIO()).dump(dict(objects or {}))
+            _Pickler(file := BytesIO()).dump((dict(objects or {}), REGISTERED if objects else {}))
             classes = file.getvalue()
             return pickle.dumps((sys.path, classes, [code.fingerprint for code in codes]))
         except (pickle.PicklingError, TypeError, AttributeError) as error:
@@ -68,7 +68,9 @@ def load_classes(data: bytes) -> dict[str, type]:
     """
     path, classes, fingerprints = pickle.loads(data)
     sys.path[:] = dict.fromkeys([*path, *sys.path])
-    objects: dict[str, type] = pickle.loads(classes)
+    objects: dict[str, type]
+    objects, registered = pickle.loads(classes)
+    REGISTERED.update(registered)
     for code, expected in zip(_codes(objects), fingerprints, strict=False):
         if code.fingerprint != expected or not code.is_current():
             raise CodeMismatch(

@@ -147,6 +147,8 @@ def unchanged(new: Any, old: Any) -> bool:
     if kind is tuple:
         return len(new) == len(old) and all(map(unchanged, new, old))
     if kind is Record:
+        if new.kind == TEXT:  # a registered class may be stored as a container
+            return encode(new) == encode(old)
         return new.kind == old.kind and unchanged(new.fields, old.fields)
     if kind is float or kind in PARSERS:
         return str(new) == str(old)  # 0.0 and -0.0 are equal, but not the same
