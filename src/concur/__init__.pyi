@@ -78,6 +78,8 @@ from concur.protocols.weighted_abd import WeightedABD as WeightedABD
 from concur.protocols.xpaxos import XPaxos as XPaxos
 from concur.protocols.zab import Zab as Zab
 from concur.search import ProtocolSearch as ProtocolSearch
+from concur.search.estimates import Estimate as Estimate, LossEstimate as LossEstimate
+from concur.search.estimation import estimate as estimate
 from concur.serve.client import AsyncClient as AsyncClient, Client as Client
 from concur.simulate.simulation import Simulation as Simulation
 from concur.status import Cell as Cell

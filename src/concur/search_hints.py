@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import combinations, pairwise
+from operator import itemgetter
 from typing import Any, Literal
 
 import msgspec
@@ -53,11 +54,22 @@ class RequestPath(msgspec.Struct, frozen=True):
         How many replicas the coordinator waits for, itself included. 1 means no further message.
     rounds : int, default 1
         How often it waits for them.
+    extra_syncs : int, default 0
+        The disk syncs that it waits for, besides the one of a write (in a chain, one per replica).
+    serial : bool, default False
+        For a "forwarded" read: a replica has one round under way at a time. One of the `rounds` is
+        the wait for the previous one, which a light load seldom has.
+    lower_bound : bool, default False
+        For "leader" and "forwarded": no request is answered unless it has reached the leader, and
+        the leader has then heard from the `quorum`. That lets a search prove a bound impossible.
     """
 
     via: Literal["leader", "nearest", "client", "chain", "tail", "forwarded"]
     quorum: int = 1
     rounds: int = 1
+    extra_syncs: int = 0
+    serial: bool = False
+    lower_bound: bool = False
 
 
 def is_chain(paths: Sequence[RequestPath]) -> bool:
@@ -78,24 +90,37 @@ def latencies(
     clients: Iterable[str],
 ) -> list[float]:
     """Return the latency of `path` from each of `clients`, in the unit of the round `trips`."""
-
-    def quorum(home: str) -> float:
-        return path.rounds * sorted(map(trips[home].__getitem__, regions))[: path.quorum][-1]
-
+    first, last = regions[0], regions[-1]
+    rows = map(trips.__getitem__, clients)
     if path.via == "client":
-        return list(map(quorum, clients))
+        at = min(path.quorum, len(regions)) - 1
+        if at == 0:
+            return [path.rounds * min(map(row.__getitem__, regions)) for row in rows]
+        return [path.rounds * sorted(each)[at] for each in map(itemgetter(*regions), rows)]
     if path.via == "chain":
-        hops = sum(trips[a][b] for a, b in pairwise(regions))
-        return [(trips[c][regions[0]] + hops + trips[regions[-1]][c]) / 2 for c in clients]
+        hops, back = sum([trips[a][b] for a, b in pairwise(regions)]), trips[last]
+        return [(trips[c][first] + hops + back[c]) / 2 for c in clients]
+    if path.via in ("leader", "tail"):
+        home = first if path.via == "leader" else last
+        wait = _quorum_wait(trips[home], path, regions, home)
+        return [row[home] + wait for row in rows]
     if path.via == "forwarded":
-        nearest = ((c, min(regions, key=trips[c].__getitem__)) for c in clients)
-        wait = quorum(regions[0])
-        return [trips[c][n] + path.rounds * trips[n][regions[0]] + wait for c, n in nearest]
-    homes = {"leader": regions[:1], "tail": regions[-1:]}.get(path.via) or sorted(set(regions))
-    waits = {home: quorum(home) if path.quorum > 1 else 0.0 for home in homes}
-    if len(homes) == 1:
-        return [trips[c][homes[0]] + waits[homes[0]] for c in clients]
-    return [trips[c][home := min(homes, key=trips[c].__getitem__)] + waits[home] for c in clients]
+        wait = _quorum_wait(trips[first], path, regions, first)
+        waits = {first: wait} | {at: wait + path.rounds * trips[at][first] for at in regions[1:]}
+    else:
+        waits = {at: _quorum_wait(trips[at], path, regions, at) for at in sorted(set(regions))}
+    return [row[home := min(waits, key=row.__getitem__)] + waits[home] for row in rows]
+
+
+def _quorum_wait(
+    trips: Mapping[str, float], path: RequestPath, regions: tuple[str, ...], home: str
+) -> float:
+    """Return how long a replica in `home` waits for the others, whose round `trips` are given."""
+    if path.quorum == 1 or len(regions) == 1:
+        return 0.0
+    others = sorted(map(trips.__getitem__, regions))
+    others.remove(trips[home])
+    return path.rounds * others[: path.quorum - 1][-1]
 
 
 def two_digits(value: float) -> float:

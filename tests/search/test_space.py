@@ -1,17 +1,19 @@
 """The candidates of a search, and the arithmetic that shortlists their placements."""
 
 from collections import Counter
-from functools import partial
 
 import pytest
 
-from concur import Raft, all_protocols, compare
+from concur import BadInput, Raft, all_protocols, compare, estimate
 from concur.comparison.placement import place
 from concur.comparison.setting import setting
 from concur.protocols import as_protocol
 from concur.search import placements
-from concur.search.placements import Arithmetic
-from concur.search.space import Limits, deployments, overloaded_servers, undeployable
+from concur.search.arithmetic import Arithmetic
+from concur.search.scores import Goal, Scorer
+from concur.search.shape import shape_of
+from concur.search.shortlist import shortlist
+from concur.search.space import Limits, deployments, undeployable
 from tests.scale import scaled
 
 DEPLOYABLE = [
@@ -57,6 +59,23 @@ def test_given_parameters_are_fixed_and_a_grid_replaces_the_defaults():
     }  # fmt: skip
 
 
+def test_a_list_of_grids_gives_their_union():
+    grids = [{"raft.reads": ["lease"], "raft.batch_max": [1, 2]}, {"reads": ["log"]}]
+    found, _ = space(["raft", "zab"], param_grid=[*grids, grids[0]])
+    assert sorted((one.name, one.protocol.reads, one.protocol.batch_max) for one in found) == [
+        ("raft", "lease", 1), ("raft", "lease", 2), ("raft", "log", 64), ("zab", "log", 64),
+    ]  # fmt: skip
+    assert len({one.choices for one in found}) == len(found)
+    found, _ = space([Raft()], param_grid=[{}, {"batch_max": [1]}])
+    assert {one.protocol.batch_max for one in found} == {1, 64}
+
+
+@pytest.mark.parametrize("grids", [[], ["reads"], [{}, {"reads": "log"}], [{}, {"nothing": [1]}]])
+def test_each_of_several_grids_is_checked(grids):
+    with pytest.raises(BadInput, match="param"):
+        space(["raft"], param_grid=grids)
+
+
 def test_a_weaker_protocol_takes_part_only_if_the_model_allows_it():
     named = ["raft", "tests.small.gossip:Gossip"]
     assert "guarantees only" in space(named, consistency="linearizable")[1]["gossip"]
@@ -67,37 +86,31 @@ def test_a_weaker_protocol_takes_part_only_if_the_model_allows_it():
 @pytest.mark.parametrize("workload", scaled(["ycsb-b:rate_total=100"], ["ycsb-b", "ycsb-a"]))
 def test_moving_one_replica_at_a_time_comes_close_to_enumeration(metric, workload, monkeypatch):
     arithmetic = Arithmetic(setting(network="aws-15", workload=workload))
-    replicas = scaled(4, 5)
-    paths = Raft(reads="lease").request_paths(replicas)
-    excess = partial(overloaded_servers, Raft(), survive="region")
-    found = arithmetic.ranked(paths, replicas, metric, excess)[0]
+    shape = shape_of(Raft(reads="lease"), scaled(4, 5))
+    scorer = Scorer(arithmetic, shape, Goal(metric, survive="region"))
+    (found,) = shortlist(scorer, 1)
     monkeypatch.setattr(placements, "ENUMERATED_MAX", 10**9)
-    best = arithmetic.ranked(paths, replicas, metric, excess)[0]
-    estimate = partial(arithmetic.estimate_ms, paths, metric=metric)
-    assert estimate(found)[0] <= 1.02 * estimate(best)[0]
+    (best,) = shortlist(scorer, 1)
+    assert scorer.score(found).value <= 1.02 * scorer.score(best).value
 
 
 @pytest.mark.parametrize("kind", DEPLOYABLE, ids=lambda kind: kind.name)
 def test_declared_request_paths_predict_the_simulated_latency(kind):
     conditions = {"network": "wan-5", "clients": 5, "workload": "uniform:think_s=1,keys=500"}
     (row,) = compare(kind(), seconds=12, jobs=1, **conditions).rows
-    arithmetic = Arithmetic(setting(**conditions))
-    paths = kind().request_paths(len(row.replica_regions))
-    _, mean_ms = arithmetic.estimate_ms(paths, row.replica_regions, "latency_ms_mean")
+    mean_ms = estimate(kind(), **conditions).latency_ms["mean"]
     assert row.runs[0].metrics["latency_ms_mean"] == pytest.approx(mean_ms, rel=0.3)
 
 
 def test_a_chain_is_tried_in_an_order_at_least_as_good_as_that_of_compare():
     given = setting(network="aws-15", workload="ycsb-b:rate_total=50")
-    craq, arithmetic = as_protocol("craq"), Arithmetic(given)
-    paths = craq.request_paths(5)
-    found = arithmetic.ranked(paths, 5, "latency_ms_mean", lambda regions: 0)[0]
-    estimate = partial(arithmetic.estimate_ms, paths, metric="latency_ms_mean")
-    assert estimate(found) <= estimate(place(given, 5, protocol=craq).replicas)
+    craq = as_protocol("craq")
+    scorer = Scorer(Arithmetic(given), shape_of(craq, 5), Goal("latency_ms_mean"))
+    found_ms = min(scorer.score(one).value for one in shortlist(scorer, 2))
+    assert found_ms <= scorer.score(place(given, 5, protocol=craq).replicas).value
 
 
 def test_a_chain_may_have_neighbours_in_one_region():
     arithmetic = Arithmetic(setting(network="wan-3"))
-    paths = as_protocol("craq").request_paths(3)
-    orders = arithmetic.ranked(paths, 3, "latency_ms_mean", lambda regions: 0)
+    orders = shortlist(Scorer(arithmetic, shape_of(as_protocol("craq"), 3), Goal()), 100)
     assert any(a == b != c for a, b, c in orders)

@@ -21,7 +21,9 @@ from concur.comparison.setting import Setting
 from concur.errors import BadInput
 from concur.search_hints import RequestPath, is_chain, latencies, reversals
 from concur.simulate.networks import Network
-from concur.workloads import Recorded
+from concur.workloads import Recorded, Workload
+from concur.workloads.kv import HotKey, Mix
+from concur.workloads.transactions import TransactionMix
 
 MOVED_REPLICAS_MAX = 15
 """Larger clusters stay as they are placed at first, because the moves take quadratic time."""
@@ -197,9 +199,23 @@ def election_warnings(protocol: Protocol, given: Setting, placement: Placement) 
 
 
 def read_share(given: Setting) -> float:
-    """Return the share of read-only commands in a sample of the workload."""
+    """Return the share of read-only commands, as the workload declares it or else in a sample."""
+    if (declared := declared_read_share(given.workload)) is not None:
+        return declared
     kinds = Counter(map(given.machine.read_only, sampled_commands(given)))
     return kinds[True] / max(kinds.total(), 1)
+
+
+def declared_read_share(load: Workload) -> float | None:
+    """Return the share of reads if a workload has it as a parameter.
+
+    A subclass may send anything, so it declares none.
+    """
+    if type(load) is Mix:  # a modify is a read and a write
+        return (load.reads + load.scans + load.modifies) / (1 + load.modifies)
+    if type(load) is HotKey or type(load) is TransactionMix:
+        return load.reads
+    return None
 
 
 def sampled_commands(given: Setting) -> Iterator[Any]:

@@ -293,8 +293,8 @@ class Etcd(Profile, Raft):
             )
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
-        majority = replicas // 2 + 1
-        return RequestPath("forwarded", majority, rounds=2), RequestPath("forwarded", majority)
+        write = RequestPath("forwarded", replicas // 2 + 1, lower_bound=True)
+        return replace(write, rounds=2, serial=True), write
 
     def wire_bytes(self, message: Message) -> int | None:
         """A Raft message in its HTTP chunk has 61 bytes, but appends have a compact stream."""

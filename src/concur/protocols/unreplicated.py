@@ -26,6 +26,7 @@ from concur.parts.client import Client, Read, Reply, Request
 from concur.parts.parameters import LogProtocol
 from concur.parts.recovery import Recoverable, StoredLog
 from concur.parts.transfer import Snapshots
+from concur.search_hints import RequestPath
 
 __all__ = ["Unreplicated"]
 
@@ -115,6 +116,10 @@ class Unreplicated(LogProtocol):
     write_cost = ("1", "2")
     situations = ("snapshots",)
     tags = Tags(leader=True, crash_tolerant=False, recovers_wiped=False)
+
+    def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
+        path = RequestPath("leader", lower_bound=True)
+        return path, path
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         return (world.config.role("client"),)

@@ -304,7 +304,7 @@ class ZooKeeper(Profile, Zab):
         return 2 * super().least_deadline_s(context)
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
-        return RequestPath("nearest"), RequestPath("forwarded", replicas // 2 + 1)
+        return RequestPath("nearest"), RequestPath("forwarded", replicas // 2 + 1, lower_bound=True)
 
     @property
     def session_timeout_ms(self) -> int:

@@ -1,7 +1,6 @@
 """List the candidates of a search: protocols, parameters, replica counts and placements."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 from typing import Any, NamedTuple
 
@@ -14,17 +13,19 @@ from concur.comparison.roles import with_roles
 from concur.comparison.setting import Setting
 from concur.errors import BadInput, whole
 from concur.histories.weaker.catalogue import implies, parse
-from concur.node import Config
 from concur.parts.profile import Profile
 from concur.parts.roles import RoleProtocol
 from concur.parts.signatures import SIGNATURES
 from concur.parts.transactions.protocol import ShardedProtocol
 from concur.protocols import all_protocols, profiles
-from concur.runtime.tolerance import Tier, tiers_of
+from concur.search.arithmetic import Arithmetic
+from concur.search.grids import Grid, checked_grids, own_grids
 from concur.search.objective import Requirement
-from concur.search.placements import Arithmetic, Paths, Regions, ReplicaRead
-from concur.search.survival import all_tiers, excess, survived
-from concur.search_hints import SearchContext
+from concur.search.scores import Goal, Score, Scorer, best_first
+from concur.search.shape import Shape, shape_of
+from concur.search.shortlist import shortlist
+from concur.search.survival import Regions, all_tiers, excess, survived
+from concur.search_hints import SearchContext, SearchSpace
 from concur.simulate.networks import Network
 
 CANDIDATES_MAX = 100_000
@@ -49,6 +50,8 @@ class Deployment(msgspec.Struct, frozen=True):
     """A shorter election timeout that was tried first, and that mere noise triggered."""
     estimated_miss: float = 0.0
     """The largest share by which the estimate misses a bound, also after a loss; 0 if none."""
+    shortened_for: str = ""
+    """Why the search shortened a product's timeouts."""
 
     @property
     def family(self) -> str:
@@ -70,7 +73,7 @@ class Deployment(msgspec.Struct, frozen=True):
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
     """What the user has decided about the space. `ProtocolSearch` documents the fields."""
 
-    param_grid: Mapping[str, Sequence[Any]]
+    param_grid: Grid | Sequence[Grid]
     replicas: tuple[int, ...]
     survive: int | str
     consistency: str | None
@@ -90,8 +93,6 @@ class _Wanted(NamedTuple):
 
 def replica_counts(given: int | Iterable[int] | None, survive: int | str) -> tuple[int, ...]:
     """Return the counts to try; by default the two smallest odd ones that can `survive`."""
-    if survive not in ("region", "zone") and (type(survive) is not int or not 0 <= survive < 500):
-        raise BadInput(f"survive: {survive!r}, expected region, or a number of machines, or zone")
     if given is None:
         least = 2 * survive + 1 if isinstance(survive, int) else 3
         return least, least + 2
@@ -124,18 +125,15 @@ def deployments(
 
     Raises BadInput if there is no candidate.
     """
-    wanted, skipped = _protocols(protocols, given, limits.consistency)
-    _check_grid(limits.param_grid, [each.candidate for each in wanted])
-    if protocols is None and limits.consistency is None:
-        limits = msgspec.structs.replace(limits, consistency="linearizable")
-    space = _Space(given, limits)
-    found: dict[tuple[Protocol, Regions], Deployment] = {}
+    space = _Space(protocols, given, limits)
+    wanted, skipped = space.wanted, space.skipped
+    found: dict[tuple[Protocol, Regions], tuple[Deployment, Score]] = {}
     for want in wanted:
         one = want.candidate
         before, space.problem = len(found), "no value is given for a parameter or the replicas"
         for replicas in (one.replicas,) if one.replicas else limits.replicas:
-            for each in space.of(want, replicas):
-                found.setdefault((each.protocol, each.regions), each)
+            for each, score in space.of(want, replicas):
+                found.setdefault((each.protocol, each.regions), (each, score))
                 if len(found) > CANDIDATES_MAX:
                     raise BadInput(f"over {CANDIDATES_MAX:,} candidates, expected fewer values")
         if len(found) == before:
@@ -144,7 +142,20 @@ def deployments(
         tried = [one.label or one.protocol.label for _, one, _ in wanted] or list(skipped)
         why = f"{tried[0]}: {skipped[tried[0]]}" if tried else "no protocol is named"
         raise BadInput(f"the search space is empty; {why}")
-    return sorted(found.values(), key=lambda one: one.estimate_ms), skipped | space.invalid
+    ranked = best_first(found.values(), lambda pair: pair[1])
+    return [each for each, _ in ranked], skipped | space.invalid
+
+
+def variants(
+    protocols: "Named | Sequence[Named] | None", given: Setting, limits: Limits
+) -> Iterator[tuple[Protocol, int, str | None]]:
+    """Yield each protocol with its parameters, number of replicas and leader, before placement."""
+    space = _Space(protocols, given, limits)
+    for want in space.wanted:
+        one = want.candidate
+        for replicas in (one.replicas,) if one.replicas else limits.replicas:
+            for variant in space.variants(want, replicas, given.replica_sites()):
+                yield variant.protocol, replicas, space.leader_of(one)
 
 
 def _protocols(
@@ -191,108 +202,123 @@ def undeployable(protocol: Protocol) -> str:
     return "" if protocol.tags.durable else "is not durable"
 
 
-def _check_grid(grid: Mapping[str, Sequence[Any]], protocols: list[Candidate]) -> None:
-    if not isinstance(grid, Mapping):
-        raise BadInput(f"param_grid: {grid!r}, expected a dict of lists")
-    for key, values in grid.items():
-        if not isinstance(values, list | tuple | range) or not values:
-            raise BadInput(f"parameter {key}: {values!r}, expected a list of at least one value")
-        having = [(c, name) for c in protocols for name in _own({key: values}, c.protocol)]
-        takers = [(c.protocol, name) for c, name in having if name not in c.fixed]
-        if protocols and not having:
-            raise BadInput(f"parameter {key!r}: no protocol of this search has it; see concur list")
-        if having and not takers:
-            raise BadInput(f"parameter {key!r}: {having[0][0].label} fixes it, expected only one")
-        for value in values if takers else ():
-            declared = [p.parameters[name] for p, name in takers if name in p.parameters]
-            if declared and not any(one.accepts(_frozen(value)) for one in declared):
-                raise BadInput(f"parameter {key}: {value!r}, expected {declared[0].describe()}")
+class _Variant(NamedTuple):
+    """A protocol with its parameters set, the index of each value, and `Deployment.tuned`."""
+
+    protocol: Protocol
+    indices: dict[str, int]
+    tuned: tuple[str, ...]
 
 
-def _own(grid: Mapping[str, Sequence[Any]], protocol: Protocol) -> dict[str, list[Any]]:
-    """Return the part of `grid` that applies to a protocol; `label.name` overrides `name`."""
-    own = {}
-    for key in sorted(grid, key=len):
-        label, _, name = str(key).rpartition(".")
-        if label in ("", protocol.label) and name in protocol.get_params():
-            own[name] = [_frozen(value) for value in grid[key]]
-    return own
+class _Placed(NamedTuple):
+    """A shortlisted placement with its estimates."""
 
-
-def _frozen(value: Any) -> Any:
-    return tuple(value) if isinstance(value, list) else value
+    regions: Regions
+    estimate_ms: float
+    commands_per_s: float
+    score: Score
 
 
 class _Space:
     """Generates the candidates of one protocol at a time. `problem` says why one was dropped."""
 
-    def __init__(self, given: Setting, limits: Limits) -> None:
+    def __init__(
+        self, protocols: "Named | Sequence[Named] | None", given: Setting, limits: Limits
+    ) -> None:
+        self.wanted, self.skipped = _protocols(protocols, given, limits.consistency)
+        if protocols is None and limits.consistency is None:
+            limits = msgspec.structs.replace(limits, consistency="linearizable")
         self.given, self.limits, self.problem = given, limits, ""
         self.invalid: dict[str, str] = {}
+        self._grids = checked_grids(limits.param_grid, [each.candidate for each in self.wanted])
         self._arithmetic = {given.leader: Arithmetic(given)}
-        self._shortlists: dict[Any, list[Regions]] = {}
+        self._shortlists: dict[tuple[str | None, Shape], list[_Placed]] = {}
 
-    def of(self, want: _Wanted, replicas: int) -> Iterator[Deployment]:
+    def of(self, want: _Wanted, replicas: int) -> Iterator[tuple[Deployment, Score]]:
         """Yield the candidates with `replicas` replicas.
 
         Parameters decide which placements are good, and timeouts depend on the placement. So the
         parameters are listed twice: for all regions, and then for each shortlisted placement.
         """
-        name, one, _ = want
-        leader = self.given.leader if one.leader is None else self.given.network.region(one.leader)
-        if leader not in self._arithmetic:
-            self._arithmetic[leader] = Arithmetic(
-                msgspec.structs.replace(self.given, leader=leader)
-            )
-        arithmetic, survive = self._arithmetic[leader], self.limits.survive
-        if not arithmetic.homes:
-            raise BadInput(
-                f"leader region {leader}: expected one of {', '.join(arithmetic.regions)}"
-            )
-        asked = _own(self.limits.param_grid, one.protocol)
-        shapes = {
-            _shape(protocol, replicas): protocol
-            for protocol, _ in self._settings(want, replicas, arithmetic.regions, arithmetic)
-        }
-        for shape, example in shapes.items():
-            count, paths = shape[:2]
+        leader = self.leader_of(want.candidate)
+        anywhere = self.variants(want, replicas, self.given.replica_sites())
+        for shape in dict.fromkeys(shape_of(one.protocol, replicas) for one in anywhere):
             if (leader, shape) not in self._shortlists:
-                over = partial(excess, all_tiers(example, count), survive, self.given.network)
-                self._shortlists[leader, shape] = arithmetic.shortlist(
-                    paths, count, self.limits.metrics, self.limits.placements, over,
-                    self.limits.bounds, survive,
-                )  # fmt: skip
+                self._shortlists[leader, shape] = list(self._shortlist(leader, shape))
             if not self._shortlists[leader, shape]:
-                lost = f"a {survive}" if isinstance(survive, str) else f"{survive} of its machines"
-                places = {*arithmetic.regions, *self.given.witnesses}
-                if survive == "region":
-                    places = set(map(self.given.network.region_of, places))
-                self.problem = f"no placement of {count} replicas survives the loss of {lost}"
-                if not shape[2]:
-                    self.problem += ", since it tolerates no crash; see --survive 0"
-                elif isinstance(survive, str) and len(places) < 3:
-                    self.problem += (
-                        f", since a majority needs replicas in three {survive}s, and they may only "
-                        f"be in {' and '.join(sorted(places))}"
-                    )
-            for rank, regions in enumerate(self._shortlists[leader, shape]):
-                estimate_ms, _ = arithmetic.estimate_ms(paths, regions, self.limits.metrics[0])
-                rate = arithmetic.commands_per_s(paths, regions)
-                for protocol, varied in self._settings(want, replicas, regions, arithmetic):
-                    if _shape(protocol, replicas) == shape:
-                        label = one.label or name
-                        own = {"replicas": count, "placement": rank, **varied}
-                        choices = [(f"{label}.{key}", str(value)) for key, value in own.items()]
-                        chosen = (("protocol", label), *choices)
-                        tuned = tuple(key for key in varied if key not in asked)
-                        yield Deployment(name, protocol, regions, chosen, estimate_ms, rate, tuned)
+                self.problem = self._why_none_survives(shape)
+            for rank, placed in enumerate(self._shortlists[leader, shape]):
+                for variant in self.variants(want, replicas, placed.regions):
+                    if shape_of(variant.protocol, replicas) == shape:
+                        yield _deployment(want, variant, placed, rank), placed.score
 
-    def _settings(
-        self, want: _Wanted, replicas: int, regions: Regions, arithmetic: Arithmetic
-    ) -> Iterator[tuple[Protocol, dict[str, int]]]:
-        """Yield each valid setting of a protocol, with the index of each parameter's value."""
-        trip, one, base = arithmetic.round_trip_ms, want.candidate, want.candidate.protocol
-        readers = self.given.read_replicas
+    def leader_of(self, one: Candidate) -> str | None:
+        """Return where a candidate's leader must be. Raises BadInput if no replica may be there."""
+        network, sites = self.given.network, self.given.replica_sites()
+        leader = self.given.leader if one.leader is None else network.region(one.leader)
+        if leader is not None and not network.count_in(leader, sites):
+            raise BadInput(f"leader region {leader}: expected one of {', '.join(sites)}")
+        return leader
+
+    def variants(self, want: _Wanted, replicas: int, regions: Regions) -> Iterator[_Variant]:
+        """Yield each valid setting of a protocol whose voters are in `regions`."""
+        one, base = want.candidate, want.candidate.protocol
+        proposed = self._proposed(base, replicas, regions) if want.tunable else {}
+        grids = own_grids(self._grids, base)
+        for number, asked in enumerate(grids):
+            grid = {k: values for k, values in (proposed | asked).items() if k not in one.fixed}
+            tuned = tuple(name for name in grid if name not in asked)
+            origin = {"grid": number} if len(grids) > 1 else {}
+            for indices in product(*(range(len(values)) for values in grid.values())):
+                chosen = dict(zip(grid, indices, strict=True))
+                protocol = base.clone().set_params(**{k: grid[k][i] for k, i in chosen.items()})
+                if isinstance(protocol, Profile) and "heartbeat_s" in tuned:
+                    protocol = protocol.with_fitting_heartbeat()
+                try:
+                    yield _Variant(self._validated(protocol, replicas), origin | chosen, tuned)
+                except BadInput as error:
+                    self.problem = str(error).removeprefix(f"{protocol.label}: ")
+                    if asked:
+                        self.invalid.setdefault(f"some settings of {protocol.label}", self.problem)
+
+    def _shortlist(self, leader: str | None, shape: Shape) -> Iterator[_Placed]:
+        given, limits = self.given, self.limits
+        if leader not in self._arithmetic:
+            self._arithmetic[leader] = Arithmetic(msgspec.structs.replace(given, leader=leader))
+        arithmetic = self._arithmetic[leader]
+        scorer, *others = (Scorer(arithmetic, shape, goal) for goal in _goals(limits))
+        found = shortlist(scorer, limits.placements)
+        for other in others:
+            found += shortlist(other, 1)[:1]
+        for replicas in dict.fromkeys(found):
+            latency = scorer.latency(replicas)
+            yield _Placed(
+                replicas + given.witnesses,
+                arithmetic.value_ms(latency, scorer.latency_metric),
+                arithmetic.commands_per_s(latency),
+                scorer.score(replicas),
+            )
+
+    def _why_none_survives(self, shape: Shape) -> str:
+        given, survive = self.given, self.limits.survive
+        lost = f"a {survive}" if isinstance(survive, str) else f"{survive} of its machines"
+        problem = f"no placement of {shape.voters} replicas survives the loss of {lost}"
+        places = {*given.replica_sites(), *given.witnesses}
+        if survive == "region":
+            places = set(map(given.network.region_of, places))
+        if not shape.tiers[0].tolerance:
+            return f"{problem}, since it tolerates no crash; see --survive 0"
+        if isinstance(survive, str) and len(places) < 3:
+            return (
+                f"{problem}, since a majority needs replicas in three {survive}s, and they may "
+                f"only be in {' and '.join(sorted(places))}"
+            )
+        return problem
+
+    def _proposed(self, base: Protocol, replicas: int, regions: Regions) -> SearchSpace:
+        """Return the values that a protocol proposes for its parameters."""
+        arithmetic, readers = self._arithmetic[self.given.leader], self.given.read_replicas
+        trip = arithmetic.round_trip_ms
         regions += self.given.witnesses
         if not isinstance(base, RoleProtocol):  # ZooKeeper's timeouts also apply to its observers
             regions += readers
@@ -305,39 +331,42 @@ class _Space:
             client_round_trip_s=max(trip[c][r] for c in callers for r in regions) / 1e3,
             faults=self.limits.faults,
         )
-        grid = base.search_space(context) if want.tunable else {}
+        grid = base.search_space(context)
         model = self.limits.consistency
-        may_lag = want.tunable and readers and isinstance(base, RoleProtocol)
+        may_lag = readers and isinstance(base, RoleProtocol)
         if may_lag and model and (allowed := parse(model)).consistency.name == "bounded-staleness":
             grid["staleness_s"] = 0.0, allowed.parameter / 1e9
-        grid |= _own(self.limits.param_grid, base)
-        grid = {name: values for name, values in grid.items() if name not in one.fixed}
-        for indices in product(*(range(len(values)) for values in grid.values())):
-            chosen = dict(zip(grid, indices, strict=True))
-            protocol = base.clone().set_params(
-                **{name: grid[name][i] for name, i in chosen.items()}
-            )
-            try:
-                protocol = with_roles(protocol, self.given, replicas).validate(replicas)
-                if isinstance(protocol, Profile):
-                    protocol.require_whole_ticks()
-                if model and (why := too_weak(protocol, model)):
-                    raise BadInput(f"{why}; see --consistency")
-            except BadInput as error:
-                self.problem = str(error).removeprefix(f"{protocol.label}: ")
-                if _own(self.limits.param_grid, base):
-                    self.invalid.setdefault(f"some settings of {protocol.label}", self.problem)
-            else:
-                yield protocol, chosen
+        return grid
+
+    def _validated(self, protocol: Protocol, replicas: int) -> Protocol:
+        protocol = with_roles(protocol, self.given, replicas).validate(replicas)
+        if isinstance(protocol, Profile):
+            protocol.require_whole_ticks()
+        model = self.limits.consistency
+        if model and (why := too_weak(protocol, model)):
+            raise BadInput(f"{why}; see --consistency")
+        return protocol
 
 
-def _shape(protocol: Protocol, replicas: int) -> tuple[int, Paths, int, tuple[Tier, ...]]:
-    """Return what decides a protocol's placements: its size, request paths and fault tolerance."""
-    config = Config.of(protocol.roles(), replicas, 0)
-    count = len(config.members)  # some protocols have a fixed number of replicas
-    tiers = tiers_of(protocol, config)
-    read, write = protocol.request_paths(count)
-    if protocol.read_replica_ids:
-        local = protocol.tags.consistency != "linearizable"
-        read = ReplicaRead(read.via, read.quorum, read.rounds, local)
-    return count, (read, write), protocol.crash_tolerance(count), tiers
+def _goals(limits: Limits) -> list[Goal]:
+    """Return the objective's goal, and one for each further metric that has no bound."""
+    first, *further = limits.metrics
+    bounded = {bound.subject for bound in limits.bounds}
+    metrics = first, *(metric for metric in further if metric not in bounded)
+    return [Goal(metric, limits.bounds, limits.survive) for metric in metrics]
+
+
+def _deployment(want: _Wanted, variant: _Variant, placed: _Placed, rank: int) -> Deployment:
+    label = want.candidate.label or want.name
+    own = {"replicas": len(placed.regions), "placement": rank, **variant.indices}
+    choices = [(f"{label}.{key}", str(value)) for key, value in own.items()]
+    return Deployment(
+        name=want.name,
+        protocol=variant.protocol,
+        regions=placed.regions,
+        choices=(("protocol", label), *choices),
+        estimate_ms=placed.estimate_ms,
+        commands_per_s=placed.commands_per_s,
+        tuned=variant.tuned,
+        estimated_miss=placed.score.miss,
+    )

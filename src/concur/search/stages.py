@@ -12,6 +12,7 @@ from concur.search.evidence import commands_max
 from concur.search.finalists import confirm
 from concur.search.gateway import through_gateway
 from concur.search.headroom import on_server, with_server_costs
+from concur.search.impossibility import impossibility
 from concur.search.plan import Plan
 from concur.search.provisional import by_promise, provisional
 from concur.search.reproduction import compare_command
@@ -132,6 +133,8 @@ class Stages:
             default_costs=plan.asked.situation.costs is None,
             provisional=plan.method.quick,
         )
+        if found.best is None and complete:
+            return replace(found, impossible=impossibility(plan.protocols, plan.given, plan.limits))
         if found.best is not None and found.best.effort.final:
             return replace(found, command=compare_command(found.best, evaluator, plan.asked))
         return found

@@ -1,4 +1,4 @@
-"""Count the failures that a placement survives, and list what is left after each of them."""
+"""Count the failures that a placement survives."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -38,6 +38,14 @@ def survived(tiers: Tiers, network: Network, regions: Regions) -> Survived:
         regions=_places_survived(tiers, _pattern(tuple(map(network.region_of, regions)))),
         zones=_places_survived(tiers, _pattern(regions)),
         machines=min(tier.tolerance for tier in _essential(tiers)),
+    )
+
+
+def survives(tiers: Tiers, lost: tuple[int, ...]) -> bool:
+    """Return whether the voters at the positions `lost` may fail, with the servers beside them."""
+    voters = len(tiers[0].hosts)
+    return all(
+        sum(i % voters in lost for i in range(len(tier.hosts))) <= tier.tolerance for tier in tiers
     )
 
 

@@ -1,17 +1,18 @@
 """Estimate the traffic of a placement: what it costs, and whether it fits the shared links.
 
 Each request goes to its coordinator, which exchanges a message with every other replica. That
-ignores batching and snapshots, so it only ranks placements; all reported figures are measured.
+ignores batching and snapshots, so it is rough. A search reports only the bills that it measures.
 """
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
-from itertools import islice, pairwise
+from itertools import cycle, islice, pairwise
 from statistics import fmean
 
-from concur.comparison.placement import read_share, requests_by_region, sampled_commands
+from concur.comparison.placement import read_share, sampled_commands
 from concur.comparison.setting import Setting
+from concur.search.shape import Cluster, Shape
 from concur.search_hints import RequestPath
 from concur.simulate.prices import Bill, Prices
 from concur.simulate.traffic import Traffic, link_utilization
@@ -25,25 +26,28 @@ SAMPLED_RECORDS = 20
 class TrafficEstimate:
     """Estimates under the conditions `given`; `trips` are the round trips between sites.
 
-    Its methods take the `paths` of a read and of a write, and the `voters` with witnesses last.
+    `clients` has the weight of each site that sends requests.
     """
 
-    def __init__(self, given: Setting, trips: Mapping[str, Mapping[str, float]]) -> None:
+    def __init__(
+        self, given: Setting, trips: Mapping[str, Mapping[str, float]], clients: Mapping[str, float]
+    ) -> None:
         self.given, self.trips = given, trips
-        clients = requests_by_region(given, given.region_of_clients())
-        rate = given.offered() or 0.0
-        self.rates = {site: rate * n / clients.total() for site, n in clients.items()}
+        rate = (given.offered() or 0.0) / sum(clients.values())
+        self.rates = {site: rate * weight for site, weight in clients.items()}
         self.read_share = read_share(given)
         writes = [one for one in sampled_commands(given) if not given.machine.read_only(one)]
         writes = writes or list(islice(given.workload.records(), SAMPLED_RECORDS))
         self.value_bytes = fmean([len(given.machine.encode(one)) for one in writes] or [0])
         self._shared_link = cache(given.network.shared_link)
 
-    def bill(self, prices: Prices, paths: Sequence[RequestPath], voters: tuple[str, ...]) -> Bill:
+    def bill(self, prices: Prices, shape: Shape, cluster: Cluster) -> Bill:
         """Return the cost of a month."""
-        given = self.given
-        full = voters[: len(voters) - len(given.witnesses)] + given.read_replicas
-        return prices.bill(given.network, self._flows(paths, voters), full, given.witnesses)
+        servers = [*cluster.replicas, *cluster.readers]
+        for tier in shape.tiers[1:]:
+            servers += islice(cycle(cluster.voters), len(tier.hosts))
+        flows = self._flows(shape.paths, cluster.voters)
+        return prices.bill(self.given.network, flows, servers, cluster.witnesses)
 
     def overload(self, paths: Sequence[RequestPath], voters: tuple[str, ...]) -> float:
         """Return by how much the traffic exceeds the shared links; 0 if it fits."""

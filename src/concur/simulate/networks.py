@@ -39,6 +39,7 @@ from concur.simulate.network_files.checks import (
 )
 from concur.simulate.network_files.selection import Selection, match_region
 from concur.simulate.quantiles import NORMAL_MILLIONTHS
+from concur.simulate.region_codes import AWS_PRESETS, aws_name
 from concur.tables.cells import fold, listed, one_line, shown
 from concur.tables.text import warn
 
@@ -198,15 +199,23 @@ class Network(msgspec.Struct, frozen=True, kw_only=True):
 
         Letter case and accents are ignored, and spaces match `_` and `-`. Failing that, `us-east-1`
         finds "Virginia (us-east-1)", with an `InputWarning`. Raises BadInput unless exactly one
-        region matches.
+        region matches. The AWS presets also know their regions by code.
         """
+        name = self.decoded(name)
         found = match_region(f"network {self.name}", name, (*self.regions, *dict(self.zones)))
         if fold(found) != fold(name):
             warn([f"network {self.name}: read {shown(name)} as {shown(found)}"])
         return found
 
+    def decoded(self, name: str) -> str:
+        """Return the region or zone of an AWS preset that has the code `name`, or else `name`."""
+        known = *self.regions, *dict(self.zones)
+        found = aws_name(name) if self.name in AWS_PRESETS and name not in known else None
+        return found if found is not None and found in known else name
+
     def within(self, regions: tuple[str, ...], name: str) -> "Network":
         """Return this network restricted to `regions`, in that order, under a new name."""
+        regions = tuple(map(self.decoded, regions))
         regions = tuple(dict.fromkeys(site for each in regions for site in self.sites_of(each)))
         kept = {*regions, *map(self.region_of, regions)}
         order = [self._index(region) for region in regions]

@@ -113,7 +113,7 @@ def read_prices(source: "str | os.PathLike[str] | Mapping[str, Any]", network: N
         reject(where, f"format {shown(table['format'])}", f"{FORMAT}; upgrade Concur")
     regions = network.whole_regions()
     prices = {
-        field: _by_region(f"{where}, {field}", table.get(field, {}), regions) for field in _PRICES
+        field: _by_region(f"{where}, {field}", table.get(field, {}), network) for field in _PRICES
     }
     prices["witness_per_month"] = prices["node_per_month"] | prices["witness_per_month"]
     needed = {
@@ -145,12 +145,13 @@ def _table(source: object) -> tuple[str, Mapping[str, Any]]:
     return name, read_toml(os.fspath(source), f"prices {name}")
 
 
-def _by_region(where: str, given: object, regions: tuple[str, ...]) -> dict[str, float]:
+def _by_region(where: str, given: object, network: Network) -> dict[str, float]:
+    regions = network.whole_regions()
     if not isinstance(given, Mapping):
         return dict.fromkeys(regions, float(number(where, given, 0, PRICE_MAX)))
     prices: dict[str, float] = {}
     for name, price in given.items():
-        region = find_region(str(name), (*regions, "default")) or str(name)
+        region = find_region(network.decoded(str(name)), (*regions, "default")) or str(name)
         if region in prices:
             reject(where, f"{shown(region)} twice", "each region once")
         prices[region] = float(number(f"{where}.{one_line(region)}", price, 0, PRICE_MAX))

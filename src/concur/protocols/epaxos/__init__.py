@@ -168,8 +168,10 @@ class EPaxos(RoutedProtocol, shared.HeartbeatProtocol):
         return (InstanceAgreement(), Visibility(), *super().properties())
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
-        path = RequestPath("nearest", replicas - self.fast_tolerance(replicas))
-        return path, path
+        """Reads are commands too. Each is synced when proposed, pre-accepted and committed."""
+        fast = replicas - self.fast_tolerance(replicas)
+        read = RequestPath("nearest", fast, extra_syncs=3)
+        return read, RequestPath("nearest", fast, extra_syncs=2)
 
     def slow_paths(self, observed: Mapping[str, int], writes: int) -> dict[str, int]:
         """Apportion `writes` like the instances, which may hold reads and several commands."""

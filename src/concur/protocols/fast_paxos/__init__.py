@@ -133,7 +133,7 @@ class FastPaxos(MultiPaxos):
         return tuple(super().tolerated_differences(other, replicas)) if is_same else ()
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
-        read, _ = super().request_paths(replicas)
+        read = RequestPath("leader", super().request_paths(replicas)[0].quorum)
         return read, RequestPath("client", self.fast_quorum(replicas))
 
     def slow_paths(self, observed: Mapping[str, int], writes: int) -> dict[str, int]:

@@ -155,6 +155,8 @@ class JITPaxos(ViewstampedReplication):
     replica: ClassVar[type[Node[ViewstampedReplication]]] = Replica
     client: ClassVar[type[JITClient]] = JITClient
 
+    request_paths = Protocol.request_paths  # those of the base class are only its slow path
+
     def problems(self, replicas: int) -> Iterable[str]:
         if replicas > MEMBERS_MAX:
             yield f"{replicas} replicas, expected at most {MEMBERS_MAX}"

@@ -184,7 +184,7 @@ class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
         return super().search_space(context) | {"phase2_quorum": (None, *smaller)}
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
-        path = RequestPath("leader", self._quorums_of(replicas).phase2_size)
+        path = RequestPath("leader", self._quorums_of(replicas).phase2_size, lower_bound=True)
         return path, path
 
     def allows_thrifty(self, replicas: int) -> bool:

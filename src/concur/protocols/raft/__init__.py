@@ -214,8 +214,8 @@ class Raft(RoleProtocol):
         return super().search_space(context) | {"reads": ("quorum", "lease")}
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
-        read, write = super().request_paths(replicas)
-        return RequestPath("leader") if self.reads == "lease" else read, write
+        write = RequestPath("leader", replicas // 2 + 1, lower_bound=True)
+        return RequestPath("leader", lower_bound=True) if self.reads == "lease" else write, write
 
     def allows_thrifty(self, replicas: int) -> bool:
         """Return True, unless a subclass has its own replica, which may need other quorums."""

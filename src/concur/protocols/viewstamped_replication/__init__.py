@@ -135,6 +135,7 @@ from concur.parts.parameters import choice
 from concur.protocols.viewstamped_replication.audit import audit
 from concur.protocols.viewstamped_replication.promises import promises
 from concur.protocols.viewstamped_replication.replica import Replica, ReplicaOnDisk
+from concur.search_hints import RequestPath
 
 __all__ = ["ViewstampedReplication", "ViewstampedReplicationOnDisk"]
 
@@ -184,6 +185,10 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
     # Mutants replace only this class.
     replica: ClassVar[type[Node["ViewstampedReplication"]]] = Replica
     client: ClassVar[type[Node[Any]]] = ViewstampedClient
+
+    def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
+        path = RequestPath("leader", replicas // 2 + 1, lower_bound=True)
+        return path, path
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Return only the clients. Replicas are not symmetric, because the order of their ids

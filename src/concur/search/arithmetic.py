@@ -1,0 +1,255 @@
+"""Estimate the latency of a cluster from round trips, without simulating it.
+
+A protocol declares the route of its reads and writes (`Protocol.request_paths`). With the mean
+round trips and the disk's sync, that gives the latency of each client site, without jitter,
+conflicts or busy servers. `concur.estimate` and the search both take their figures from here.
+"""
+
+import math
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property, lru_cache, partial
+from itertools import accumulate
+from operator import mul
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from concur.comparison.phases import LATENCIES, QUANTILES
+from concur.comparison.placement import read_share, requests_by_region, round_trip_ns
+from concur.comparison.setting import Setting
+from concur.search.shape import Cluster, Shape
+from concur.search.survival import Regions
+from concur.search.traffic_estimate import TrafficEstimate
+from concur.search_hints import RequestPath, latencies
+
+MEAN = "latency_ms_mean"
+CACHED_MAX = 50_000
+WAIT_STEPS = 10
+"""A wait for part of a round is represented by this many equally likely values."""
+SAMPLED_REQUESTS = 400
+"""The size of the sample that `errors` in `Arithmetic.value_ms` refers to."""
+
+
+class Latency(NamedTuple):
+    """The milliseconds that `reads` and `writes` take from each client site.
+
+    If reads are serial, `waits` has for each site the chance that a read finds an earlier one under
+    way, and how long that one takes.
+    """
+
+    reads: tuple[float, ...]
+    writes: tuple[float, ...]
+    waits: tuple[tuple[float, float], ...] = ()
+
+
+class Arithmetic:
+    """Estimates the metrics of any cluster under the conditions `given`."""
+
+    def __init__(self, given: Setting) -> None:
+        network, self.given = given.network, given
+        self.round_trip_ms = {
+            a: {b: round_trip_ns(network, a, b) / 1e6 for b in network.regions}
+            for a in network.regions
+        }
+        self.clients = _weights(given)
+        self.read_share = read_share(given)
+        self._sync_ms = given.costs.disk.sync_ns / 1e6
+        self._fixed_rates = tuple(self.clients.values()) if given.workload.open_loop else ()
+        # Protocols and losses share most of their paths and clusters.
+        self._route = lru_cache(CACHED_MAX)(partial(_route, self.round_trip_ms, self.clients))
+        self._sites_in: dict[str, list[int]] = {}
+        """The positions in a `Latency` of the client sites in each region and zone."""
+        for i, site in enumerate(self.clients):
+            for name in {site, network.region_of(site)}:
+                self._sites_in.setdefault(name, []).append(i)
+
+    @cached_property
+    def traffic(self) -> TrafficEstimate:
+        return TrafficEstimate(self.given, self.round_trip_ms, self.clients)
+
+    def latency(self, shape: Shape, cluster: Cluster) -> Latency:
+        """Return the latency of each client site. Quorums keep their size if voters are missing."""
+        (read, write), voters = shape.paths, cluster.voters
+        waits = self._waits(read, voters) if read.serial else ()
+        if read.serial:
+            read = replace(read, rounds=read.rounds - 1)
+        syncs = write.extra_syncs + (len(voters) if write.via == "chain" else 1)
+        read_ms, write_ms = read.extra_syncs * self._sync_ms, shape.durable * syncs * self._sync_ms
+        if cluster.readers or self.given.costs.gateway:
+            reads, writes = self._indirect(shape, read, cluster)
+            return Latency(_plus(reads, read_ms), _plus(writes, write_ms), waits)
+        reads = self._route(read, _relevant(read, voters), read_ms)
+        return Latency(reads, self._route(write, _relevant(write, voters), write_ms), waits)
+
+    def value_ms(self, latency: Latency, subject: str, errors: float = 0.0) -> float:
+        """Return a metric of latency; `METRIC@REGION` covers only the clients of that region.
+
+        A percentile jumps where one group of requests ends and a slower one begins, so chance can
+        decide what a run measures. `errors` moves its rank by so many standard errors.
+        """
+        metric, _, region = subject.partition("@")
+        kind, _, statistic = LATENCIES[metric].rpartition("_")
+        values, weights = self._distribution(latency, kind, region)
+        if statistic == "mean":
+            return _mean(values, weights)
+        rank = QUANTILES[statistic]
+        if errors:
+            rank += errors * math.sqrt(rank * (1 - rank) / SAMPLED_REQUESTS)
+        return _quantile(values, weights, rank)
+
+    def mean_ms(self, latency: Latency, kind: str = "", region: str = "") -> float:
+        """Return the mean latency of a `kind`, "read" or "write", or of both."""
+        return _mean(*self._distribution(latency, kind, region))
+
+    def fastest_site_ms(self, latency: Latency, subject: str, errors: float = 0.0) -> float:
+        """Return a lower bound on `value_ms` that holds however much each site sends."""
+        metric, _, region = subject.partition("@")
+        sites = list(self.clients)
+        own = [sites[i] for i in self._sites_in[region]] if region else sites
+        return min(self.value_ms(latency, f"{metric}@{site}", errors) for site in own)
+
+    def commands_per_s(self, latency: Latency) -> float:
+        """Return the throughput if no server is ever busy."""
+        return self.given.offered() or 1e3 * sum(self._rates(latency))
+
+    def _nearest(self, site: str, among: Regions) -> str:
+        return min(among, key=self.round_trip_ms[site].__getitem__)
+
+    def _indirect(
+        self, shape: Shape, read: RequestPath, cluster: Cluster
+    ) -> tuple[tuple[float, ...], tuple[float, ...]]:
+        """Return the latency of reads and of writes if there are gateways or read replicas."""
+        trips, voters, readers = self.round_trip_ms, cluster.voters, cluster.readers
+        servers = cluster.replicas + readers
+        rivals = voters[:1] if shape.stale_reads and read.via == "leader" else voters
+        reads, writes = [], []
+        for client in self.clients:
+            caller, hop_ms = client, 0.0
+            if self.given.costs.gateway:
+                caller = self._nearest(client, servers)
+                hop_ms = trips[client][caller]
+            writes.append(hop_ms + latencies(trips, shape.paths[1], voters, [caller])[0])
+            if (reader := self._nearest(caller, readers + rivals)) in readers:
+                hop_ms += trips[caller][reader]
+                caller = reader
+            is_local = shape.stale_reads and reader in readers
+            reads.append(
+                hop_ms + (0.0 if is_local else latencies(trips, read, voters, [caller])[0])
+            )
+        return tuple(reads), tuple(writes)
+
+    def _waits(self, read: RequestPath, voters: Regions) -> tuple[tuple[float, float], ...]:
+        """Return `Latency.waits`, for reads that arrive at random times."""
+        member = {site: self._nearest(site, voters) for site in self.clients}
+        load: defaultdict[str, float] = defaultdict(float)
+        for site, weight in self.clients.items():
+            load[member[site]] += weight
+        totals_ms = latencies(self.round_trip_ms, replace(read, rounds=1), voters, load)
+        waits = {}
+        for (site, weight), total_ms in zip(load.items(), totals_ms, strict=True):
+            round_ms = max(total_ms - self.round_trip_ms[site][site], 0.0)
+            if offered := self.given.offered():
+                per_ms = offered / 1e3 * weight / sum(load.values())
+            else:
+                per_ms = (weight - 1) / max(total_ms + self.given.workload.think_s * 1e3, 1e-3)
+            # The replica falls idle after a round in which no read arrived.
+            arrivals = self.read_share * per_ms * round_ms
+            waits[site] = arrivals / (arrivals + math.exp(-arrivals)), round_ms
+        return tuple(waits[site] for site in member.values())
+
+    def _rates(self, latency: Latency) -> Sequence[float]:
+        """Return each site's weight, which in a closed loop is its commands per ms."""
+        if self._fixed_rates:
+            return self._fixed_rates
+        share, think_ms = self.read_share, self.given.workload.think_s * 1e3
+        sites = zip(self.clients.values(), latency.reads, latency.writes, strict=True)
+        return [
+            count / max(share * read + (1 - share) * write + think_ms, 1e-3)
+            for count, read, write in sites
+        ]
+
+    def _distribution(
+        self, latency: Latency, kind: str, region: str
+    ) -> tuple[Sequence[float], Sequence[float]]:
+        """Return the latencies that requests of a `kind` from a `region` have, and how often."""
+        (reads, writes, waits), rates = latency, tuple(self._rates(latency))
+        if region:
+            sites = self._sites_in[region]
+            reads, writes, rates = (
+                tuple([row[i] for i in sites]) for row in (reads, writes, rates)
+            )
+            waits = waits and tuple([waits[i] for i in sites])
+        if kind == "write":
+            return writes, rates
+        reads, read_rates = _with_waits(reads, rates, waits) if waits else (reads, rates)
+        if kind == "read":
+            return reads, read_rates
+        return reads + writes, _mixed(read_rates, rates, self.read_share)
+
+
+def is_latency(subject: str) -> bool:
+    """Return whether `Arithmetic.value_ms` can estimate `METRIC` or `METRIC@REGION`."""
+    return subject.partition("@")[0] in LATENCIES
+
+
+def _weights(given: Setting) -> dict[str, float]:
+    """Return the weight of each site that sends requests."""
+    sites, load = given.region_of_clients(), given.workload
+    weights: dict[str, float] = dict(+requests_by_region(given, sites))
+    if load.flood != 1:
+        for site in sites[: load.flood_clients]:
+            weights[site] = weights.get(site, 1) + load.flood - 1
+    return weights
+
+
+def _route(
+    trips: Mapping[str, Mapping[str, float]],
+    clients: Iterable[str],
+    path: RequestPath,
+    voters: Regions,
+    sync_ms: float,
+) -> tuple[float, ...]:
+    return _plus(latencies(trips, path, voters, clients), sync_ms)
+
+
+def _plus(values: Sequence[float], ms: float) -> tuple[float, ...]:
+    return tuple([value + ms for value in values] if ms else values)
+
+
+def _relevant(path: RequestPath, voters: Regions) -> Regions:
+    """Return only what matters to a path of the voters and their order, so that caches hit."""
+    if path.via in ("nearest", "client"):
+        return tuple(sorted(voters))
+    if path.quorum == 1 and path.via in ("leader", "tail"):
+        return voters[:1] if path.via == "leader" else voters[-1:]
+    return voters
+
+
+def _with_waits(
+    reads: Sequence[float], rates: Sequence[float], waits: Sequence[tuple[float, float]]
+) -> tuple[tuple[float, ...], tuple[float, ...]]:
+    """Split each site's reads into those that start at once and those that wait."""
+    values, weights = [], []
+    for ms, rate, (chance, round_ms) in zip(reads, rates, waits, strict=True):
+        values += [ms] + [ms + round_ms * (step + 0.5) / WAIT_STEPS for step in range(WAIT_STEPS)]
+        weights += [rate * (1 - chance)] + [rate * chance / WAIT_STEPS] * WAIT_STEPS
+    return tuple(values), tuple(weights)
+
+
+@lru_cache(maxsize=64)
+def _mixed(reads: tuple[float, ...], writes: tuple[float, ...], share: float) -> Sequence[float]:
+    return [rate * share for rate in reads] + [rate * (1 - share) for rate in writes]
+
+
+def _mean(values: Sequence[float], weights: Sequence[float]) -> float:
+    total: float = sum(map(mul, values, weights))
+    return total / sum(weights)
+
+
+def _quantile(values: Sequence[float], weights: Sequence[float], rank: float) -> float:
+    order = sorted(range(len(values)), key=values.__getitem__)
+    below = list(accumulate([weights[i] for i in order]))
+    # Rounding must not decide a rank that lies exactly between two values.
+    return values[order[bisect_left(below, (min(rank, 1.0) - 1e-9) * below[-1])]]

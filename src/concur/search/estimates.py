@@ -1,0 +1,136 @@
+"""The result of `concur.estimate`, as attributes, text and JSON."""
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from concur._internal.plural import counted, listed
+from concur.comparison.formatting import figure
+from concur.comparison.phases import ByRegion
+from concur.simulate.prices import Bill
+
+COLUMNS = ("read_p50", "read_p99", "write_p50", "write_p99")
+
+
+class LossEstimate(msgspec.Struct, frozen=True):
+    """The latency once a cluster has settled after one loss, under one leader.
+
+    Attributes
+    ----------
+    lost : str
+        The region, zone or machines that are down. Their clients keep sending requests.
+    survived : bool
+        Whether enough servers are left. If not, the other attributes are empty.
+    leader : str or None
+        The site of the leader after the loss; None for a protocol without one.
+    latency_ms, latency_ms_by_region : dict
+        As in `Estimate`.
+    """
+
+    lost: str
+    survived: bool
+    leader: str | None = None
+    latency_ms: dict[str, float] = {}
+    latency_ms_by_region: ByRegion = {}
+
+
+class Estimate(msgspec.Struct, frozen=True, kw_only=True):
+    """What round-trip arithmetic says about one deployment. Print it for a summary.
+
+    Attributes
+    ----------
+    protocol, network : str
+        Their labels.
+    replica_regions : tuple of str
+        The site of each voter: the leader first, and witnesses last.
+    witness_regions, read_replica_regions : tuple of str
+        The site of each witness, and of each read replica.
+    leader : str or None
+        The site of the leader, or of a chain's head; None for a protocol without one.
+    latency_ms : dict
+        For all clients: `mean`, `p50`, `p99`, `p999`, `read_p50`, `read_p99`, `write_p50` and
+        `write_p99`. The percentiles reflect where requests come from and their kind, not jitter.
+    latency_ms_by_region : dict
+        The same for the clients of each region.
+    losses : tuple of LossEstimate
+        One entry for each loss and each leader that may follow it.
+    failures_survived : dict
+        How many `regions`, `zones` or `machines` may fail at once, whichever they are. A region
+        without zones counts as one zone.
+    bill : Bill or None
+        With prices, a month's `total`, and its parts `nodes`, `between_zones`, `between_regions`.
+    currency : str
+        The currency of the bill.
+    cautions : tuple of str
+        Why the figures of this deployment in particular may be off.
+    """
+
+    protocol: str
+    network: str
+    replica_regions: tuple[str, ...]
+    witness_regions: tuple[str, ...]
+    read_replica_regions: tuple[str, ...]
+    leader: str | None
+    latency_ms: dict[str, float]
+    latency_ms_by_region: ByRegion
+    losses: tuple[LossEstimate, ...]
+    failures_survived: dict[str, int]
+    bill: Bill | None
+    currency: str
+    cautions: tuple[str, ...]
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the attributes as dicts and lists, with the bill's total as `cost_per_month`."""
+        fields: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(self))
+        return fields | {"cost_per_month": self.bill.total if self.bill else None}
+
+    def __repr__(self) -> str:
+        parts = self._heading(), self._clients_table(), self._losses_table(), self._remarks()
+        return "\n\n".join(text for part in parts if (text := "\n".join(part)))
+
+    def _heading(self) -> Iterator[str]:
+        yield f"Estimate for {self.protocol} on {self.network}, by round-trip arithmetic"
+        roles = {
+            "Voters": self.replica_regions,
+            "leader": (self.leader,) if self.leader else (),
+            "witnesses": self.witness_regions,
+            "read replicas": self.read_replica_regions,
+        }
+        yield "; ".join(f"{role}: {', '.join(sites)}" for role, sites in roles.items() if sites)
+
+    def _clients_table(self) -> Iterator[str]:
+        rows = [*self.latency_ms_by_region.items(), ("all", self.latency_ms)]
+        return _table("clients", rows)
+
+    def _losses_table(self) -> Iterator[str]:
+        rows = [
+            (f"{one.lost}, led from {one.leader}" if one.leader else one.lost, one.latency_ms)
+            for one in self.losses
+            if one.survived
+        ]
+        return _table("after the loss of", rows)
+
+    def _remarks(self) -> Iterator[str]:
+        counts = dict(self.failures_survived)
+        if counts["zones"] == counts["regions"]:
+            del counts["zones"]
+        failures = [counted(n, kind.removesuffix("s")) for kind, n in counts.items() if n]
+        if failures:
+            yield f"Survives the loss of any {listed(failures, 'or')}."
+        if fatal := [one.lost for one in self.losses if not one.survived]:
+            yield f"Does not survive the loss of {listed(fatal, 'or')}."
+        if self.bill:
+            total = f"{figure(self.bill.total)} {self.currency}".rstrip()
+            yield f"Costs about {total} a month, of which servers {figure(self.bill.nodes)}."
+        yield from self.cautions
+        yield "Arithmetic cannot tell jitter, saturation or outages; concur.compare measures them."
+
+
+def _table(title: str, rows: Sequence[tuple[str, dict[str, float]]]) -> Iterator[str]:
+    if not rows:
+        return
+    width = max(len(title), *(len(name) for name, _ in rows))
+    yield title.ljust(width) + "".join(f"{key.replace('_', ' ')} ms".rjust(14) for key in COLUMNS)
+    for name, latency_ms in rows:
+        yield name.ljust(width) + "".join(figure(latency_ms[key]).rjust(14) for key in COLUMNS)

@@ -1,0 +1,130 @@
+"""Prove by arithmetic that no deployment of a search can meet its bounds.
+
+An estimate proves nothing, so each part of it is replaced by a lower bound. Every message takes the
+shortest delay that jitter allows, on the fastest route through any sites. Disks and gateways take
+no time. A request only visits the nearest server, unless its path is a declared `lower_bound`.
+"""
+
+from collections.abc import Iterable, Sequence
+from itertools import product
+
+from msgspec.structs import replace
+
+from concur._internal.plural import listed
+from concur.base import Protocol
+from concur.comparison.candidates import Named
+from concur.comparison.setting import Setting
+from concur.protocols import all_protocols, profiles
+from concur.search.arithmetic import Arithmetic, Latency, is_latency
+from concur.search.objective import Requirement
+from concur.search.placements import Placements
+from concur.search.scores import Goal, Scorer
+from concur.search.shape import Shape, shape_of
+from concur.search.space import Limits, variants
+from concur.search_hints import RequestPath
+from concur.simulate.named_metrics import COST
+from concur.simulate.networks import Network
+
+NEAREST = RequestPath("nearest")
+
+
+def impossibility(
+    protocols: "Named | Sequence[Named] | None", given: Setting, limits: Limits
+) -> str | None:
+    """Return a clause that says why no deployment can meet the bounds; None if that is unproven.
+
+    The arguments are those of `concur.search.space.deployments`.
+    """
+    bounds = [bound for bound in limits.bounds if "<" in bound.comparison]
+    found = list(variants(protocols, given, limits))
+    if not found:
+        return None
+    servers = min(shape_of(protocol, replicas).servers for protocol, replicas, _ in found)
+    if why := _too_costly(bounds, given, servers + len(given.read_replicas)):
+        return why
+    # Faults and spares change the members during a run.
+    if limits.faults or given.spares or not all(_needs_a_server(one) for one, _, _ in found):
+        return None
+    shapes = {(_relaxed(one, replicas, given), leader): None for one, replicas, leader in found}
+    latencies = tuple(bound for bound in bounds if is_latency(bound.metric))
+    return _too_slow(Goal(bounds=latencies, survive=limits.survive), given, list(shapes))
+
+
+def fastest(network: Network) -> Network:
+    """Return the network with delays that no message, and no chain of messages, can beat."""
+    sites = network.regions
+    ns = [[network.delays(source, target)[0] for target in sites] for source in sites]
+    for via, source, target in product(range(len(sites)), repeat=3):  # Floyd-Warshall
+        ns[source][target] = min(ns[source][target], ns[source][via] + ns[via][target])
+    return replace(network, one_way_ns=tuple(map(tuple, ns)), distribution="constant")
+
+
+def _too_costly(bounds: Iterable[Requirement], given: Setting, machines: int) -> str | None:
+    for bound in bounds:
+        if bound.metric == "machines" and bound.beyond([machines]):
+            return f"the fewest machines of any candidate, {machines}, break {bound}"
+        if bound.metric == COST and (prices := given.prices):
+            cheapest = min(*prices.node_per_month.values(), *prices.witness_per_month.values())
+            if bound.beyond([machines * cheapest]):
+                return f"the servers alone break {bound}, even at the lowest price"
+    return None
+
+
+def _too_slow(goal: Goal, given: Setting, shapes: list[tuple[Shape, str | None]]) -> str | None:
+    given = replace(given, network=fastest(given.network), costs=replace(given.costs, gateway=None))
+
+    def is_unsolvable(*bounds: Requirement) -> bool:
+        own = goal._replace(bounds=bounds)
+        return all(
+            _Floors(Arithmetic(replace(given, leader=leader)), shape, own).is_unsolvable()
+            for shape, leader in shapes
+        )
+
+    if not goal.bounds or not is_unsolvable(*goal.bounds):
+        return None
+    alone = next(filter(is_unsolvable, goal.bounds), None) if len(goal.bounds) > 1 else None
+    broken = listed(map(str, [alone] if alone else goal.bounds), "or")
+    when = ", before or after a loss" if goal.survive else ""
+    return f"in every placement, round trips alone break {broken}{when}"
+
+
+def _needs_a_server(protocol: Protocol) -> bool:
+    """Return whether every request reaches a server. A switch or a client's cache might answer."""
+    is_bundled = type(protocol) in (*all_protocols(), *profiles())
+    return is_bundled and all(role.place != "network" for role in protocol.roles())
+
+
+def _relaxed(protocol: Protocol, replicas: int, given: Setting) -> Shape:
+    """Return a shape that is never slower than the protocol, and allows all its placements."""
+    shape = shape_of(protocol, replicas)
+    read, write = (
+        RequestPath("leader", path.quorum) if path.lower_bound else NEAREST
+        for path in protocol.request_paths(shape.voters)
+    )
+    # In these cases, not every replica may succeed the leader for good.
+    if protocol.moves_leader or (protocol.witness_ids and not given.witnesses):
+        read = write = NEAREST
+    if given.read_replicas:
+        read = NEAREST
+    return Shape((read, write), shape.tiers[:1], durable=False, stale_reads=True)
+
+
+class _Floors(Scorer):
+    """Judges bounds by values that hold whichever requests a run happens to send."""
+
+    def value_ms(self, latency: Latency, subject: str, errors: float) -> float:
+        return self.floor_ms(latency, subject)
+
+    def is_unsolvable(self) -> bool:
+        """Return True only if no placement meets the bounds."""
+        if self._misses_with_servers_everywhere():
+            return True
+        solutions = Placements(self).solutions()
+        return solutions is not None and next(solutions, None) is None
+
+    def _misses_with_servers_everywhere(self) -> bool:
+        """This proof is weak, but needs no enumeration."""
+        # One site may have several machines, so the loss of a machine proves nothing.
+        goal = self.goal if isinstance(self.goal.survive, str) else self.goal._replace(survive=0)
+        local = _Floors(self.arithmetic, self.shape._replace(paths=(NEAREST, NEAREST)), goal)
+        return local.miss(self.given.replica_sites()) > 0

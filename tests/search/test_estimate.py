@@ -1,0 +1,134 @@
+"""`concur.estimate` agrees with sums of round trips, and with the simulator."""
+
+import dataclasses
+import inspect
+import json
+
+import pytest
+
+from concur import BadInput, Raft, Situation, compare, estimate
+from concur.comparison.placement import read_share
+from concur.comparison.setting import setting
+from concur.simulate.networks import network
+from concur.simulate.region_codes import AWS_REGIONS
+
+QUIET = Situation(network="wan-3", workload="uniform:rate_total=3,keys=100", clients=3)
+
+
+def test_after_a_loss_the_quorum_keeps_its_size_and_any_replica_may_lead():
+    counts = {"virginia": 2, "ireland": 2, "tokyo": 1}
+    found = estimate("raft", QUIET, replica_regions=counts, leader="virginia", disk_sync_ms=5)
+    assert found.latency_ms_by_region["virginia"]["write_p50"] == 2 + 66 + 5
+    reads = {
+        (x.lost, x.leader): x.latency_ms_by_region["virginia"]["read_p50"] for x in found.losses
+    }
+    assert reads == {
+        ("virginia", "ireland"): 66 + 189.5, ("virginia", "tokyo"): 164 + 189.5,
+        ("ireland", "virginia"): 2 + 164, ("tokyo", "virginia"): 2 + 66,
+    }  # fmt: skip
+    assert found.failures_survived == {"regions": 1, "zones": 1, "machines": 2}
+
+
+def test_a_loss_that_is_not_survived_has_no_figures():
+    found = estimate("raft", QUIET, replica_regions={"virginia": 2, "tokyo": 1})
+    assert [(x.lost, x.latency_ms) for x in found.losses if not x.survived] == [("virginia", {})]
+    assert "Does not survive the loss of virginia." in repr(found)
+
+
+def test_a_witness_never_leads():
+    found = estimate("raft", QUIET, replicas=3, witness="ireland", survive=1)
+    assert {loss.leader for loss in found.losses} == {"virginia", "tokyo"}
+    assert found.losses[-1].lost == "r3 (ireland)"
+
+
+def test_local_reads_end_with_the_loss_of_their_replica():
+    found = estimate(
+        "raft:staleness_s=2", network="wan-5", read_replicas="tokyo", leader="virginia"
+    )
+    (without,) = (loss for loss in found.losses if loss.lost == "tokyo")
+    assert [x.latency_ms_by_region["tokyo"]["read_p50"] > 100 for x in (found, without)] == [0, 1]
+
+
+@pytest.mark.parametrize(
+    ("protocol", "options"),
+    [
+        ("raft", {}), ("raft:reads=lease", {"gateway": True}), ("raft", {"witness": "ireland"}),
+        ("zab", {}), ("epaxos", {}), ("craq", {}), ("abd", {}), ("unreplicated", {}),
+        ("viewstamped-replication", {}), ("zookeeper", {}), ("etcd", {}),
+        ("etcd", {"workload": "ycsb-b:rate_total=60,keys=100"}),
+    ],
+)  # fmt: skip
+def test_the_medians_are_near_those_of_the_simulator(protocol, options):
+    options = {"replicas": 3, "disk_sync_ms": 8, **options}
+    found = estimate(protocol, QUIET, **options)
+    (run,) = compare(protocol, QUIET, seconds=15, n_jobs=1, **options).rows[0].runs
+    for region, figures in found.latency_ms_by_region.items():
+        for kind in ("read", "write"):
+            measured_ms = run.value(f"{kind}_latency_ms_p50", region)
+            assert figures[f"{kind}_p50"] == pytest.approx(measured_ms, rel=0.08, abs=3)
+
+
+@pytest.mark.parametrize("protocol", ["raft", "compartmentalized-paxos"])
+def test_the_bill_has_the_servers_of_every_role(protocol):
+    found = estimate(protocol, QUIET, prices="example")
+    (row,) = compare(protocol, QUIET, prices="example", seconds=3, n_jobs=1).rows
+    assert found.bill.nodes == row.bill.nodes < found.as_json()["cost_per_month"]
+    assert json.loads(json.dumps(found.as_json())) == found.as_json()
+
+
+@pytest.mark.parametrize(
+    ("protocol", "options", "caution"),
+    [
+        ("epaxos", {}, "overlaps a write"), ("fast-paxos", {}, "fast path"),
+        ("adaptive-log", {}, "adapts"), ("etcd", {}, "Any replica"),
+        ("raft", {"faults": "all"}, "faults"), ("raft", {"cpu_budget": 2}, "CPU time"),
+        ("raft", {"disk_sync_ms": 200}, "earlier syncs"),
+    ],
+)  # fmt: skip
+def test_it_says_what_arithmetic_cannot_tell(protocol, options, caution):
+    assert caution in repr(estimate(protocol, QUIET, **options))
+    assert estimate("raft", QUIET).cautions == ()
+
+
+@pytest.mark.parametrize(
+    ("protocol", "options", "message"),
+    [
+        ("nezha", {}, "declares no request_paths"), ("jit-paxos", {}, "declares no request_paths"),
+        (["raft", "zab"], {}, "expected one protocol"), ("raft", {"leader": "mars"}, "no region"),
+        ("raft", {"replicas": 0}, "replicas"), ("raft", {"survive": "all"}, "survive"),
+        ("epaxos", {"witness": "tokyo"}, "cannot have witnesses"),
+        (Raft(witnesses=("r3",)), {}, "witness="),
+        ("raft", {"workload": "ycsb-a", "prices": "example"}, "fixed load"),
+    ],
+)  # fmt: skip
+def test_bad_input_is_refused(protocol, options, message):
+    with pytest.raises(BadInput, match=message):
+        estimate(protocol, QUIET, **options)
+
+
+def test_every_field_of_a_situation_is_a_keyword():
+    fields = {field.name for field in dataclasses.fields(Situation)}
+    assert fields <= inspect.signature(estimate).parameters.keys()
+
+
+@pytest.mark.parametrize(("load", "share"), [("ycsb-b", 0.95), ("ycsb-e", 0.95), ("ycsb-f", 2 / 3)])
+def test_the_share_of_reads_is_the_declared_one(load, share):
+    assert read_share(setting(workload=load)) == pytest.approx(share)
+
+
+@pytest.mark.filterwarnings("ignore:no round trip between the zones")
+def test_the_aws_presets_know_their_regions_by_code():
+    aws = network("aws-15")
+    assert tuple(map(aws.region, AWS_REGIONS)) == aws.regions
+    found = estimate(
+        "raft", QUIET, network="wan-5:regions=us-east-1+EU-WEST-1,zones=2", leader="us-east-1b",
+        replica_regions={"us-east-1": 2, "eu-west-1": 1}, clients={"eu-west-1": 1},
+        prices={
+            "node_per_month": {"us-east-1": 10, "eu-west-1": 1},
+            "gb_between_regions": 0, "gb_between_zones": 0,
+        },
+    )  # fmt: skip
+    assert (found.leader, found.bill.total) == ("virginia-b", 21)
+    assert list(found.latency_ms_by_region) == ["ireland"]
+    with pytest.raises(BadInput, match="has no region 'us-west-2'"):
+        network("wan-3").region("us-west-2")
