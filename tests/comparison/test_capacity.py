@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from concur import compare
 from concur.comparison.compare import prepare
-from concur.comparison.losses import without_usual_gaps
 from concur.simulate.costs import Costs, Cpu, Disk
 from concur.simulate.networks import network
 
@@ -57,8 +56,6 @@ def test_a_loss_is_not_blamed_for_gaps_that_calm_runs_have_too():
     )  # fmt: skip
     (loss,) = found.losses
     assert (found.unavailable_s > 1, loss.outage_s) == (True, 0)
-    longer = replace(loss.runs[0], gaps_s={"tokyo": {"write": [0.8, 4.0]}})
-    assert without_usual_gaps(longer, found.runs).metrics["unavailable_s"] == 4
 
 
 def test_an_adaptive_log_loses_a_region_after_it_has_chosen():

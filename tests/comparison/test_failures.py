@@ -225,8 +225,11 @@ def test_recovery_needs_requests_that_show_it(requests, expected):
     assert recovered(every, ("east", "west"), (10, 100), 110) is expected
 
 
-def test_a_loss_that_no_request_follows_is_not_measured():
+def test_a_loss_that_no_request_follows_is_measured_only_by_probes():
     sparse = {"workload": "ycsb-a:rate_total=0.001", "replica_regions": "virginia"}
+    found = compare("raft", lose="virginia", seconds=2, jobs=1, **SMALL | sparse)
+    assert found.rows[0].losses[0].survived is False
+    sparse["workload"] = "counter:rate_total=0.001"
     found = compare("raft", lose="virginia", seconds=2, jobs=1, **SMALL | sparse)
     assert found.rows[0].losses[0].survived is None
     assert any("not measured, as too few requests" in line for line in found.findings())

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from concur.comparison.formatting import count, figure
 from concur.comparison.losses import Loss
 from concur.comparison.phases import ByRegion
-from concur.comparison.results import Results
+from concur.comparison.results import Results, Row
 from concur.simulate.named_metrics import FRESHNESS, METRICS, TRANSACTIONAL
 
 
@@ -28,7 +28,7 @@ def failure_tables(found: Results) -> list[Table]:
         losses = losses._replace(title="Loss of a region or zone")
     return [
         table
-        for table in (_headroom(found), _downtime(found), _phases(found), losses)
+        for table in (_headroom(found), _downtime(found), _phases(found), losses, _clients(found))
         if table.lines
     ]
 
@@ -75,7 +75,7 @@ def loss_table(losses: Mapping[str, Sequence[Loss]]) -> Table:
 
 def _headroom(found: Results) -> Table:
     busiest = {}
-    for row in found.rows:
+    for row in (row for row in found.rows if not row.product):
         busiest[row.protocol] = row.bottleneck
         busiest |= {f"{row.protocol} - {loss.region}": loss.bottleneck for loss in row.losses}
     lines = [[name, str(one), figure(one.headroom)] for name, one in busiest.items() if one]
@@ -91,6 +91,20 @@ def _downtime(found: Results) -> Table:
     lines = [[name, *(_pair(one.get(r, {})) for r in regions)] for name, one in rows.items()]
     return Table("Downtime", "Seconds by client region, as reads/writes.", ["down s", *regions],
                  lines if regions else [])  # fmt: skip
+
+
+def _clients(found: Results) -> Table:
+    seen: dict[str, Row | Loss] = {}
+    for row in found.rows:
+        if row.phases:
+            seen[row.protocol] = row
+        seen |= {f"{row.protocol} - {loss.region}": loss for loss in row.losses if loss.survived}
+    lines = [
+        [name, count(one.failed_requests), figure(one.longest_wait_s)] for name, one in seen.items()
+    ]
+    caption = "An idle client learns of a failure from its next request, even after the outage."
+    headings = ["protocol", "failed requests", "longest wait s"]
+    return Table("What the workload's clients saw", caption, headings, lines)
 
 
 def _phases(found: Results) -> Table:

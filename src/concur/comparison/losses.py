@@ -25,7 +25,6 @@ from concur.errors import BadInput
 from concur.faults.catalogue import RegionDown
 from concur.faults.episodes import failover_s
 from concur.faults.schedule import Schedule
-from concur.simulate.downtime import KINDS, LOSS_MARGIN
 from concur.workloads import Recorded
 
 EACH_REGION, EACH_ZONE = "each-region", "each-zone"
@@ -39,6 +38,10 @@ PERCENTILE = 95
 BUSY_SHARE = 0.6
 """A trace is busy at this share of its peak rate."""
 TOO_FEW_REQUESTS = "too few requests followed it; use a higher rate, or a longer run or trace"
+FROM_WORKLOAD = (
+    "This machine has no harmless write for a probe, so outages come from the workload's own "
+    "requests, and depend on its rate."
+)
 OUTAGES = {
     "outage_s": "unavailable_s",
     "read_outage_s": "read_unavailable_s",
@@ -55,14 +58,15 @@ class Loss(msgspec.Struct, frozen=True):
         The region that was lost.
     survived : bool or None
         False if, in some seed, reads or writes were not served again or something was violated.
-        None if no seed had enough requests after the loss to tell. Unless it is True, the outages
-        are None and the other figures are empty.
+        None if the machine cannot be probed, and no seed had enough requests to tell. Unless it is
+        True, the outages are None and the other figures are empty.
     outage_s, read_outage_s, write_outage_s : float or None
         The downtime of the worst client region: in all, of its reads, and of its writes.
     outage_s_by_region : dict
         `{client region: {"read": seconds, "write": seconds}}`.
     latency_ms, latency_ms_by_region : dict
-        The settled latency, with the keys of a `Phase`, in all and by client region.
+        The settled latency, with the keys of a `Phase`, in all and by client region. Empty if the
+        workload sent too few requests.
     leaders : tuple
         The region of the leader that took over, in each seed; None without a leader.
     runs : tuple of Run
@@ -95,6 +99,23 @@ class Loss(msgspec.Struct, frozen=True):
         """The busiest resource once the cluster has settled."""
         return tightest(one.bottleneck for one in self.runs if self.survived is not False)
 
+    @property
+    def outage_source(self) -> str:
+        """Whose requests gave the outage: "probes" or "workload"."""
+        return (self.trials or self.runs)[0].outage_source
+
+    @property
+    def failed_requests(self) -> int | None:
+        """How many of the workload's requests got no result, in the worst seed."""
+        counts = (one.failed_requests for one in self.trials)
+        return max((count for count in counts if count is not None), default=None)
+
+    @property
+    def longest_wait_s(self) -> float | None:
+        """The longest time for which one of the workload's requests waited, in any seed."""
+        waits_s = (one.longest_wait_s for one in self.trials)
+        return max((wait_s for wait_s in waits_s if wait_s is not None), default=None)
+
     def median_s(self, metric: str = "unavailable_s") -> float | None:
         """Return the median of a `metric` of downtime over the trials; None unless `survived`."""
         values = self.outages_s(metric)
@@ -121,6 +142,9 @@ class Loss(msgspec.Struct, frozen=True):
             "outage_s_median": self.median_s(),
             "outage_s_high": self.high_s(),
             "outage_percentile": self.percentile,
+            "outage_source": self.outage_source,
+            "failed_requests": self.failed_requests,
+            "longest_wait_s": self.longest_wait_s,
             "bottleneck": msgspec.to_builtins(self.bottleneck),
         }
 
@@ -247,27 +271,6 @@ def worst_loss(losses: Iterable[Loss]) -> Loss | None:
     return max(losses, key=cost, default=None)
 
 
-def without_usual_gaps(lost: Run, calm: Sequence[Run]) -> Run:
-    """Return a run with a loss whose downtime leaves out gaps that `calm` runs have too."""
-    if not lost.gaps_s:
-        return lost
-    usual_s = {
-        k: LOSS_MARGIN * statistics.median_low(one.calm_gap_s.get(k, 0.0) for one in calm)
-        for k in KINDS
-    }
-    down_s = {
-        region: {k: math.fsum(s for s in gaps if s > usual_s[k]) for k, gaps in kinds.items()}
-        for region, kinds in lost.gaps_s.items()
-    }
-    worst = {f"{k}_unavailable_s": max(one.get(k, 0.0) for one in down_s.values()) for k in KINDS}
-    return replace(
-        lost,
-        metrics=lost.metrics | worst | {"unavailable_s": max(worst.values())},
-        unavailable_s_by_region=down_s,
-        shortest_outage_s={k: max(s, usual_s[k]) for k, s in lost.shortest_outage_s.items()},
-    )
-
-
 def led_from(leader: str | None, runs: Iterable[Run]) -> Iterator[Run]:
     """Return the runs that settled with their leader in the region `leader`."""
     return (one for one in runs if one.leader_region_at_end == leader)
@@ -285,8 +288,9 @@ def _loss(region: str, runs: tuple[Run, ...]) -> Loss:
     leaders = tuple(one.leader_region_at_end for one in runs)
     if any(one.valid is False or one.recovered is False for one in runs):
         return Loss(region, False, leaders, runs)
-    if not (phases := [one.phases["settled"] for one in runs if one.recovered and one.phases]):
+    if not any(one.recovered for one in runs):
         return Loss(region, None, leaders, runs)
+    phases = [one.phases["settled"] for one in runs if one.phases]
     trials = [one for one in runs if one.successor is None] or runs
     outages: dict[str, Any] = {
         name: max(one.metrics[metric] for one in trials) for name, metric in OUTAGES.items()

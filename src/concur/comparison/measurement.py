@@ -45,6 +45,7 @@ class Measurement(Simulation):
     With `visibility`, the run also follows each write from replica to replica.
     The server `successor` is made to take over after the first fault, if it can.
     Resources are measured from `settled_s` seconds into the load, by default after the warm-up.
+    Without `heals`, the run ends with the last measured request, even if servers are still down.
 
     Attributes
     ----------
@@ -73,11 +74,12 @@ class Measurement(Simulation):
         visibility: bool = False,
         successor: str | None = None,
         settled_s: float | None = None,
+        heals: bool = True,
         **options: Any,
     ) -> None:
         super().__init__(*arguments, **options)
         self.whole_trace = whole_trace
-        self.visibility = visibility
+        self.visibility, self.heals = visibility, heals
         self.successor, self.settled_s = successor, settled_s
         self.traffic_: tuple[Traffic, ...] = ()
         self._meter: TrafficMeter | None = None
@@ -250,6 +252,25 @@ class Measurement(Simulation):
             self._read_peak(world)
             samples.to_ns = max(samples.from_ns, *samples.ends[-1:], *samples.due[-1:])
             self._read_counters(world)
+
+    def _must_heal(self) -> bool:
+        """Return whether to outlast the faults. Only then can convergence be checked."""
+        return self.heals or (self.record and self.protocol.tags.consistency == "eventual")
+
+    def _drive(self, world: World, load: Load, end_ns: int) -> None:
+        if not self._must_heal():
+            world.run(end_ns)
+            healed_ns = load.liveness.healed_ns
+            while not world.violations and self._is_waiting() and world.now < healed_ns:
+                world.run(min(world.now + SECOND // 4, healed_ns))
+            if world.violations or not self._is_waiting():
+                self._note_last_leader(None)
+                return
+        super()._drive(world, load, max(end_ns, world.now))
+
+    def _is_waiting(self) -> bool:
+        """Return whether a request of the measured window has no latency yet."""
+        return len(self.samples_.latencies) < len(self.samples_.due)
 
     def _run_closed_trace(self, world: World, load: Load) -> None:
         """Run until the clients have no more requests, or none has ended for a long time."""

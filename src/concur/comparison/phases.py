@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from concur.simulate.downtime import Downtime, Span
+from concur.simulate.downtime import Span
 from concur.simulate.metrics import percentile_ns
 from concur.simulate.named_metrics import METRICS
 from concur.simulate.request import Request
@@ -74,23 +74,35 @@ def recovered(
         lasting = r.end_ns >= middle_ns or r.read not in late_kinds
         if failed and lasting and (regions[r.client], r.read) not in late:
             return False
-    answered = [r.answered for r in requests if r.due_ns >= middle_ns and r.end_ns < healed_ns]
-    if answered.count(0) > FAILED_SHARE_MAX * len(answered):
-        return False  # their deadline would pass for a latency
+    if keeps_failing(requests, middle_ns, healed_ns):
+        return False
     wanted, seen = (
         {key for r in some for key in (regions[r.client], r.read)} for some in (requests, served)
     )
     return True if late and wanted == seen else None
 
 
-def settled(
-    requests: Sequence[Request], regions: Sequence[str], middle_ns: int, downtime: Downtime
-) -> Phase | None:
-    """Return the latency from `middle_ns`, or the end of an outage at that time; None if idle."""
-    ends = (end for spans in downtime.outages.values() for start, end in spans if start < middle_ns)
-    from_ns = max((middle_ns, *ends))
-    late = [r for r in requests if r.due_ns >= from_ns and r.timed]
-    return phase_of(late, regions) if late else None
+def keeps_failing(requests: Sequence[Request], settled_ns: int, healed_ns: int) -> bool:
+    """Return whether so many requests fail that their deadline would pass for a latency."""
+    answered = [r.answered for r in requests if r.due_ns >= settled_ns and r.end_ns < healed_ns]
+    return answered.count(0) > FAILED_SHARE_MAX * len(answered)
+
+
+def discoveries(
+    requests: Sequence[Request], lost_ns: int, timeout_ns: int, reconnect_ns: int
+) -> set[Request]:
+    """Return the requests that failed or timed out because their client had yet to learn of a loss.
+
+    A client has learnt of it `reconnect_ns` after the end of its first read, or its first write.
+    An idle client does so long after service is back.
+    """
+    learnt_ns: dict[tuple[int, int], int] = {}
+    found = set()
+    for r in sorted(r for r in requests if r.due_ns >= lost_ns):
+        is_unaware = r.due_ns < learnt_ns.setdefault((r.client, r.read), r.end_ns + reconnect_ns)
+        if is_unaware and (not r.answered or r.end_ns - r.due_ns >= timeout_ns):
+            found.add(r)
+    return found
 
 
 def phase_of(requests: list[Request], regions: Sequence[str], errors: float = 0.0) -> Phase:

@@ -17,7 +17,7 @@ import msgspec
 from concur._internal.parameters import changed_parameters
 from concur.base import Protocol
 from concur.comparison.capacity import Bottleneck, tightest
-from concur.comparison.losses import Loss, losses_of, without_usual_gaps
+from concur.comparison.losses import Loss, losses_of
 from concur.comparison.phases import PHASES, ByRegion, Phase, median_phase, medians_by_region
 from concur.comparison.run import Run
 from concur.comparison.setting import Setting
@@ -26,6 +26,8 @@ from concur.faults.lasting import LASTING
 from concur.faults.timeline import FaultSpan
 from concur.machines.transactions import Transactions
 from concur.node import Config
+from concur.parts.profile import Profile
+from concur.parts.timeouts import Change, changes
 from concur.runtime.addresses import server_hosts
 from concur.simulate.named_metrics import COST, METRICS
 from concur.simulate.prices import Bill
@@ -100,6 +102,12 @@ class Row(msgspec.Struct, frozen=True):
     losses: tuple[Loss, ...] = ()
     witness_regions: tuple[str, ...] = ()
     """Those of `replica_regions` whose replica is a witness."""
+    durable: bool = True
+    """Whether the protocol keeps its data on disk."""
+    product: str = ""
+    """For a profile, the name and the version of its product."""
+    changed_defaults: tuple[Change, ...] = ()
+    """The timeouts that differ from that product's defaults."""
 
     def __getattr__(self, name: str) -> float | None:
         if name not in ROW_METRICS:
@@ -118,6 +126,23 @@ class Row(msgspec.Struct, frozen=True):
     def unavailable_s_by_region(self) -> ByRegion:
         """`{region: {"read": seconds, "write": seconds}}` for the requests that were sent."""
         return medians_by_region([run.unavailable_s_by_region for run in self.runs if self.figures])
+
+    @property
+    def outage_source(self) -> str:
+        """Whose requests gave the downtime: "probes", which run only with faults, or "workload"."""
+        return self.runs[0].outage_source
+
+    @property
+    def failed_requests(self) -> int | None:
+        """How many of the workload's requests got no result: the median of the seeds."""
+        counts = [run.failed_requests or 0 for run in self.runs]
+        return statistics.median_high(counts) if self.figures else None
+
+    @property
+    def longest_wait_s(self) -> float | None:
+        """The longest wait of one of the workload's requests: the median of the seeds."""
+        waits_s = [run.longest_wait_s or 0.0 for run in self.runs]
+        return statistics.median(waits_s) if self.figures else None
 
     @property
     def phases(self) -> dict[str, Phase]:
@@ -218,6 +243,9 @@ class Row(msgspec.Struct, frozen=True):
             "latency_ms_by_region": self.latency_ms_by_region,
             "failing_regions": self.failing_regions,
             "unavailable_s_by_region": self.unavailable_s_by_region,
+            "outage_source": self.outage_source,
+            "failed_requests": self.failed_requests,
+            "longest_wait_s": self.longest_wait_s,
             "phases": msgspec.to_builtins(self.phases),
             "losses": [loss.as_json() for loss in self.losses],
             "leader_region": self.leader_region,
@@ -226,6 +254,9 @@ class Row(msgspec.Struct, frozen=True):
             "machines": self.machines,
             "replica_regions": list(self.replica_regions),
             **self.sites_json(),
+            "durable": self.durable,
+            "product": self.product,
+            "changed_defaults": msgspec.to_builtins(list(self.changed_defaults)),
             "guarantee": self.guarantee,
             "accepted": self.accepted,
             "stalled_by": None if self.stalled_by is None else list(self.stalled_by),
@@ -340,8 +371,11 @@ def row_of(
         runs=runs,
         replica_regions=replica_regions[:1] if baseline else replica_regions,
         sweep=None if broken else sweep,
-        losses=() if broken else losses_of(without_usual_gaps(one, runs) for one in loss_runs),
+        losses=() if broken else losses_of(loss_runs),
         witness_regions=tuple(replica_regions[int(id[1:]) - 1] for id in protocol.witness_ids),
+        durable=protocol.tags.durable,
+        product=protocol.product if isinstance(protocol, Profile) else "",
+        changed_defaults=tuple(changes(protocol)) if isinstance(protocol, Profile) else (),
         machines=len(server_hosts(config, protocol.roles())),
         stalled_by=_stalled_by(protocol, len(replica_regions)) if replica_regions else None,
     )

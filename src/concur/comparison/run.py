@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from functools import partial
 from statistics import median
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
@@ -22,21 +22,26 @@ from concur.comparison.phases import (
     ByRegion,
     Phase,
     around_faults,
+    discoveries,
+    keeps_failing,
     phase_of,
     recovered,
-    settled,
 )
 from concur.comparison.placement import Placement, round_trip_ns
+from concur.comparison.probing import Probing
 from concur.comparison.setting import Setting, with_more_clients
 from concur.comparison.transactions import transaction_metrics
 from concur.faults.schedule import Schedule
 from concur.histories import Verdict
+from concur.parts.parameters import LogProtocol
+from concur.parts.profile import Profile
 from concur.properties import Violation
 from concur.runtime.addresses import server_hosts
-from concur.simulate.downtime import Downtime, longest_gaps_s, lowered_after_loss
+from concur.simulate.downtime import Downtime, longest_gaps_s, shortest_around_loss_ns
 from concur.simulate.metrics import Samples
 from concur.simulate.named_metrics import COST
 from concur.simulate.prices import Bill
+from concur.simulate.probes.commands import can_probe
 from concur.simulate.request import Request
 from concur.simulate.simulation import SECONDS_MAX
 from concur.simulate.traffic import Traffic, link_utilization
@@ -51,6 +56,8 @@ KEEPING_UP = 0.95
 QUEUED_SHARE_MAX = 0.002
 """If more requests than this wait for their client, the number of clients shows in the p99."""
 FLOOR_ERRORS = 2.5
+Measures = Literal["workload", "outage", "both"]
+"""Which simulations a run with faults needs: the workload alone, that with probes, or both."""
 
 
 class Task(msgspec.Struct, frozen=True):
@@ -72,6 +79,13 @@ class Task(msgspec.Struct, frozen=True):
     """The server that is made to take over."""
     audited: bool = True
     """Whether invariants, promises and leases are checked at each step. The history always is."""
+    measures: Measures = "both"
+
+    @property
+    def is_probed(self) -> bool:
+        """Whether probes measure its outage."""
+        is_wanted = bool(self.schedule.faults) and self.measures != "workload"
+        return is_wanted and can_probe(self.protocol, self.setting.machine)
 
     @property
     def placement(self) -> Placement:
@@ -142,6 +156,12 @@ class Run(msgspec.Struct, frozen=True):
     bill: Bill | None = None
     """None without prices, or if the cluster did not carry its load and so sent too little."""
     read_replica_regions: tuple[str, ...] = ()
+    outage_source: str = "workload"
+    """Whose requests gave the downtime: "probes" or "workload"."""
+    failed_requests: int | None = None
+    """The workload's requests that got no result; None if only the outage was measured."""
+    longest_wait_s: float | None = None
+    """The longest time for which one of its requests waited; None likewise."""
 
     def value(self, metric: str, region: str | None = None) -> float | None:
         """Return a `metric`, for the clients of `region` if given; None if it was not measured.
@@ -185,7 +205,14 @@ def shortest_outage_s(runs: Iterable[Run], metric: str = "unavailable_s") -> flo
 
 
 def run(task: Task) -> Run:
-    """Simulate, check and summarise one run.
+    """Simulate, check and summarise one run. With faults, a second simulation has the probes."""
+    if task.is_probed and task.measures == "outage":
+        return _run_outage(task)
+    return _run_workload(task)
+
+
+def _run_workload(task: Task) -> Run:
+    """Return a run with all its figures.
 
     If the default clients of an open load held requests back, the run is repeated with more of
     them, until none does or the servers answer no more than before.
@@ -202,35 +229,103 @@ def run(task: Task) -> Run:
     return result
 
 
+def _cluster(task: Task) -> dict[str, Any]:
+    """Return the parameters that all simulations of a task share."""
+    given, placement = task.setting, task.placement
+    spares = given.spares
+    if spares is None:
+        spares = spares_in(task.schedule, len(placement.servers))
+    spares += len(placement.read_replicas)
+    return {
+        "protocol": task.protocol,
+        "replicas": len(placement.replicas),
+        "clients": given.clients,
+        "spares": spares if task.protocol.tags.membership else None,
+        "network": placement.on(given.network),
+        "machine": given.machine,
+        "seed": task.seed,
+        "costs": given.costs,
+        "check_s_max": given.check_s_max,
+        "successor": task.successor,
+        "settled_s": task.settled_s,
+    }
+
+
+def _probe(task: Task, seconds: float, least_s: float = 0.0) -> Probing:
+    """Simulate with probes. The history is checked if this is the task's only simulation."""
+    given, is_checked = task.setting, task.measures == "outage"
+    probing = Probing(
+        **_cluster(task), given=given, least_s=least_s, check_every=0, heals=False,
+        record=is_checked,
+    )  # fmt: skip
+    tags = task.protocol.tags
+    return probing.run(
+        given.workload, faults=task.schedule, seconds=seconds, warmup_s=given.warmup_s,
+        preload=task.protocol.serves_preloaded or tags.consistency == "linearizable",
+    )  # fmt: skip
+
+
+@gc_paused()
+def _run_outage(task: Task) -> Run:
+    """Return a trial that ends once service is back, and so has no latency or headroom."""
+    done = _probe(task, task.setting.seconds)
+    trial = Run(
+        index=task.index,
+        seed=task.seed,
+        metrics={name: done.metrics_[name] for name in ("commands", "throughput")},
+        verdict=done.verdict_,
+        violations=done.violations_,
+        coverage=done.coverage_,
+        timeline=(),
+        latencies={},
+        leader_region=done.leader_,
+        leader_region_at_end=done.leader_before_healing_ or done.leader_region(),
+        leader_at_faults=tuple(done.leader_at_faults_),
+        seconds=(done.samples_.to_ns - done.origin_ns_) / 1e9,
+        preloaded=sum(1 for _ in task.setting.workload.preload()) if done.preloaded_ else 0,
+        lost=task.lost,
+        recovered=True if task.lost else None,
+        clients=task.setting.clients,
+        read_replica_regions=task.setting.read_replicas,
+    )
+    return _with_probes(trial, done)
+
+
+def _with_probes(result: Run, done: Probing) -> Run:
+    """Return `result` with the outages that probes measured."""
+    resumed = result.recovered and done.recovered_
+    return msgspec.structs.replace(
+        result,
+        metrics=result.metrics | done.outages_.metrics(),
+        violations=done.violations_,
+        unavailable_s_by_region=done.outages_.by_region(),
+        shortest_outage_s=done.outages_.shortest_s(),
+        gaps_s=done.outages_.lengths_s() if result.lost else {},
+        calm_gap_s=done.calm_gap_s_,
+        longest_gap_s=done.longest_gap_s_,
+        recovered=resumed,
+        phases={} if resumed is False else result.phases,
+        more_clients_may_help=result.more_clients_may_help and resumed is not False,
+        outage_source="probes",
+    )
+
+
 def _simulate(task: Task) -> tuple[Measurement, Measurement]:
     """Return the simulation whose history is checked, and the one that gives the figures.
 
     They are usually the same. But a weak model is checked on an empty store, whose replies are too
     short. So the traffic between sites, and with shared links every figure, needs a second run.
     """
-    given, placement = task.setting, task.placement
+    given = task.setting
     seconds = given.seconds
     if given.whole_trace:  # a request that is due at the very end still counts
         seconds = seconds + 0.002 if given.workload.open_loop else SECONDS_MAX
-    replicas, spares = len(placement.replicas), given.spares
-    if spares is None:
-        spares = spares_in(task.schedule, len(placement.servers))
-    spares += len(placement.read_replicas)
     measurement = partial(
         Measurement,
-        task.protocol,
-        replicas=replicas,
-        clients=given.clients,
-        spares=spares if task.protocol.tags.membership else None,
-        network=placement.on(given.network),
-        machine=given.machine,
-        seed=task.seed,
-        costs=given.costs,
-        check_s_max=given.check_s_max,
+        **_cluster(task),
         whole_trace=given.whole_trace,
         check_every=int(task.audited),
-        successor=task.successor,
-        settled_s=task.settled_s,
+        heals=task.audited or not task.lost,
         visibility=task.visibility or task.protocol.tags.consistency != "linearizable",
     )
     load: dict[str, Any] = {"faults": task.schedule, "seconds": seconds, "warmup_s": given.warmup_s}
@@ -257,13 +352,14 @@ def _run_once(task: Task) -> Run:
     healed_ns = origin_ns + round(task.schedule.heal_at_s * 1e9) + unloaded_ns
     requests = max(len(samples.latencies), 1)
     measured = [r for r in samples.requests() if samples.from_ns <= r.due_ns <= samples.to_ns]
-    downtime, phases, resumed = _around_faults(task, done, measured)
+    informed = _without_discoveries(task, done, measured) if task.lost else measured
+    downtime, phases, resumed = _around_faults(task, done, informed)
     metrics = done.metrics_ | downtime.metrics() | checked.freshness()
     groups = given.client_groups()
     by_region, failing = _by_region(measured, groups)
     faults, settled_ns = task.schedule.faults, done.settled_ns_
     fault_ns = origin_ns + min((fault.at_s for fault in faults), default=math.inf) * 1e9
-    late = [r for r in measured if r.timed and r.due_ns >= settled_ns]
+    late = [r for r in informed if r.timed and r.due_ns >= settled_ns]
     saturated_at = served = None
     if given.workload.open_loop:
         saturated_at = _saturation(samples, settled_ns if task.lost else healed_ns)
@@ -275,16 +371,16 @@ def _run_once(task: Task) -> Run:
         served = 1.0
         if saturated_at is not None:
             served = min(saturated_at / (given.offered() or math.inf), KEEPING_UP)
-    gaps_s: dict[str, dict[str, list[float]]] = {}
-    for (region, kind), spans in sorted(downtime.outages.items()) if task.lost else ():
-        gaps_s.setdefault(region, {})[kind] = [(b - a) / 1e9 for a, b in spans if b > fault_ns]
     queueing = done.queued_ > QUEUED_SHARE_MAX * len(late)
     queueing &= checked.verdict_.valid is True and not violations
     calm = resumed if task.lost else not faults
     bill = _bill(given, done) if saturated_at is None else None
     if bill is not None:
         metrics[COST] = bill.total
-    return Run(
+    busiest = bottleneck(_shares(task, done, late), served)
+    if busiest and isinstance(task.protocol, Profile):  # the product's costs are unknown
+        busiest = msgspec.structs.replace(busiest, headroom=None)
+    result = Run(
         index=task.index,
         seed=task.seed,
         metrics=metrics | transaction_metrics(samples.observed),
@@ -310,19 +406,41 @@ def _run_once(task: Task) -> Run:
         lost=task.lost,
         recovered=resumed,
         shortest_outage_s=downtime.shortest_s(),
-        bottleneck=bottleneck(_shares(task, done, late), served),
+        bottleneck=busiest,
         clients=given.clients,
         floor=None if faults else phase_of(late, groups, FLOOR_ERRORS),
         growth=_growth(late),
         calm_gap_s=longest_gaps_s((r for r in measured if r.end_ns < fault_ns), groups),
         longest_gap_s=longest_gaps_s(measured, groups) if faults else {},
-        gaps_s=gaps_s,
+        gaps_s=downtime.lengths_s() if task.lost else {},
         traffic=done.traffic_,
         bill=bill,
         read_replica_regions=given.read_replicas,
         successor=task.successor,
         more_clients_may_help=queueing and bool(calm or saturated_at),
+        failed_requests=sum(not r.answered for r in measured),
+        longest_wait_s=max((r.end_ns - r.due_ns for r in measured), default=0) / 1e9,
     )
+    if not task.is_probed or result.valid is False:
+        return result
+    # The probes go on for as long as the workload had trouble.
+    slow_ns = done.downtime_.outage_ns
+    troubled = (r for r in informed if not r.answered or r.end_ns - r.due_ns >= slow_ns[r.read])
+    least_s = max((r.due_ns - origin_ns for r in troubled), default=0) / 1e9
+    return _with_probes(result, _probe(task, max(result.seconds, given.warmup_s), least_s))
+
+
+def _without_discoveries(task: Task, done: Measurement, measured: list[Request]) -> list[Request]:
+    """Return the requests of a loss, except those by which idle clients learnt of it."""
+    lost_ns = done.origin_ns_ + round(task.schedule.faults[0].at_s * 1e9)
+    timeout_ns = round(getattr(task.protocol, "retry_s", LogProtocol.retry_s) * 1e9)
+    found = discoveries(measured, lost_ns, timeout_ns, 2 * done.world_.round_trip_max_ns())
+    if not task.is_probed:  # only an answer shows that there was a service to discover
+        healed_ns = done.origin_ns_ + task.schedule.heal_at_s * 1e9
+        answered = (r for r in measured if r.answered and r.end_ns < healed_ns)
+        served = {r.read for r in answered if r.due_ns >= lost_ns}
+        found = {r for r in found if r.read in served}
+    return [r for r in measured if r not in found]
 
 
 def _bill(given: Setting, done: Measurement) -> Bill | None:
@@ -396,9 +514,12 @@ def _around_faults(
     lost = at_ns(task.schedule.faults[0].at_s), at_ns(task.setting.seconds)
     middle_ns, healed_ns = done.settled_ns_, at_ns(task.schedule.heal_at_s)
     calm = (samples.from_ns, lost[0]), (middle_ns, healed_ns)
-    outage_ns = lowered_after_loss(done.downtime_.outage_ns, samples, *calm)
+    outage_ns = shortest_around_loss_ns(done.downtime_.outage_ns, samples, *calm)
     downtime = Downtime(samples, regions, outage_ns, open_loop, task.protocol)
-    if not (resumed := recovered(measured, regions, lost, healed_ns, middle_ns)):
+    resumed: bool | None = not keeps_failing(measured, middle_ns, healed_ns)
+    if not task.is_probed:
+        resumed = recovered(measured, regions, lost, healed_ns, middle_ns)
+    if not resumed:
         return downtime, {}, resumed
     if (
         isinstance(load := task.setting.workload, Recorded)
@@ -409,8 +530,8 @@ def _around_faults(
         measured = _in_recorded_shares(
             [r for r in measured if r.due_ns >= middle_ns], load, len(regions)
         )
-    phase = settled(measured, regions, middle_ns, downtime)
-    return (downtime, {}, None) if phase is None else (downtime, {"settled": phase}, True)
+    late = [r for r in measured if r.timed and r.due_ns >= middle_ns]
+    return downtime, {"settled": phase_of(late, regions)} if late else {}, True
 
 
 def _saturation(samples: Samples, healed_ns: int) -> float | None:

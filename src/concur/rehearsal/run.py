@@ -20,18 +20,21 @@ from concur.rehearsal.figures import Latency, Rehearsal, between_sites
 from concur.rehearsal.files import localise, region_of
 from concur.rehearsal.machine import core_waits, sync_ms
 from concur.rehearsal.nodes import POLL_S, WAIT_S_MAX, Nodes
+from concur.rehearsal.probes import WriteProbes
 from concur.rehearsal.products.base import Product
 from concur.serve.config import read
 from concur.serve.local.delays import Delays
 from concur.simulate import networks
 from concur.simulate.downtime import (
     Downtime,
-    lowered_after_loss,
+    shortest_around_loss_ns,
     shortest_outage_ns,
     shortest_outages_ns,
 )
 from concur.simulate.metrics import Samples
 from concur.simulate.networks import Network
+from concur.simulate.probes.commands import can_probe
+from concur.simulate.probes.probe import Pace, clients_per_probe
 from concur.workloads import Workload
 
 RECORDS_MAX, RECORDS_AT_ONCE = 1000, 100
@@ -164,7 +167,8 @@ class Run:
         async with AsyncExitStack() as opened:
             senders = await asyncio.gather(*(cluster.sender(c, opened) for c in delays.clients))
             await self._load_records(senders[0])
-            await self._open_sessions(senders)
+            writes = await self._open_sessions(senders)
+            is_probed = writes and can_probe(cluster.protocol, self.workload.machine())
             async with asyncio.TaskGroup() as group:
                 tasks = [
                     group.create_task(self.regions[home].run(send, self.workload, i, len(senders)))
@@ -179,18 +183,19 @@ class Run:
                 first_leader = delays.regions.get(await cluster.leader())
                 if callable(lose):
                     lose = lose(first_leader or delays.regions["r1"])
-                settled, killed_ns, recovered = {}, 0, True
+                settled, killed_ns, recovered, outage_s = {}, 0, True, None
                 if lose is not None:
-                    sites = delays.network.sites_of(lose)
-                    victims = [node for node, site in delays.regions.items() if site in sites]
-                    self.progress(f"killing {', '.join(victims)} in {lose}")
-                    killed_ns = time.monotonic_ns()
-                    cluster.kill(victims)
-                    if recovered := await self._await_answers(killed_ns):
+                    if is_probed:
+                        recovered, outage_s = await self._probe_loss(lose)
+                    else:
+                        killed_ns = self._kill(lose)
+                        recovered = await self._await_answers(killed_ns)
+                    if recovered:
                         settled = await self._measure(seconds, settle_s)
                 for task in tasks:
                     task.cancel()
-            outage_s = None if lose is None else self._write_outage_s(killed_ns, seconds)
+            if killed_ns:
+                outage_s = self._write_outage_s(killed_ns, seconds)
             relays_ms = 1e3 * delays.late_s / max(delays.chunks, 1)
             return Rehearsal(
                 before=before, settled=settled, write_outage_s=outage_s, lost=lose,
@@ -200,6 +205,37 @@ class Run:
                 sync_ms=sync_ms(), bytes_per_s=traffic, first_leader=first_leader,
                 product=cluster.version, window_s=(settle_s, settle_s + seconds),
             )  # fmt: skip
+
+    def _kill(self, lost: str) -> int:
+        """Kill the servers of a region or zone, and return the time."""
+        sites = self.delays.network.sites_of(lost)
+        victims = [node for node, site in self.delays.regions.items() if site in sites]
+        self.progress(f"killing {', '.join(victims)} in {lost}")
+        killed_ns = time.monotonic_ns()
+        self.cluster.kill(victims)
+        return killed_ns
+
+    async def _probe_loss(self, lost: str) -> tuple[bool, float]:
+        """Kill servers, and return whether the probes are served again, and their outage."""
+        delays = self.delays
+        async with AsyncExitStack() as opened:
+            senders: dict[str, list[Send]] = {home: [] for home in self.homes}
+            for name, home in zip(delays.clients, self.homes, strict=True):
+                servers = delays.network.count_in(home, list(delays.regions.values()))
+                if len(senders[home]) < clients_per_probe(servers):
+                    senders[home].append(await self.cluster.sender(name, opened))
+            pace = Pace.of(self.cluster.protocol, delays.round_trip_max_ns())
+            probes = WriteProbes(senders, self.workload.machine(), pace, self._shortest_ns()[0])
+            return await probes.measure(partial(self._kill, lost), self._recovery_s_max())
+
+    def _recovery_s_max(self) -> float:
+        return max(WAIT_S_MAX, 4 * failover_s(self.cluster.protocol))
+
+    def _shortest_ns(self) -> list[int]:
+        """Return the shortest outage of writes and of reads that the network allows."""
+        replicas = self.cluster.voters
+        paths = self.cluster.protocol.request_paths(replicas)
+        return shortest_outages_ns(paths, replicas, self.delays.round_trip_max_ns())
 
     async def _load_records(self, send: Send) -> None:
         """Write the workload's first records. A product loses writes in an early election."""
@@ -218,24 +254,27 @@ class Run:
         while some := list(islice(records, RECORDS_AT_ONCE)):
             await asyncio.gather(*map(write, some))
 
-    async def _open_sessions(self, senders: Sequence[Send]) -> None:
-        """Have each client send one write, because the simulator measures with open sessions."""
+    async def _open_sessions(self, senders: Sequence[Send]) -> bool:
+        """Have each client send one write, because the simulator measures with open sessions.
+
+        Returns whether the workload has any.
+        """
         machine, clients = self.workload.machine(), len(senders)
         scripts = (self.workload.client(index, clients, seed=0) for index in range(clients))
         steps = (islice(iter(partial(s.next_command, 0, None), None), RECORDS_MAX) for s in scripts)
         writes = (
             command for _, command in chain.from_iterable(steps) if not machine.read_only(command)
         )
-        for write in islice(writes, 1):  # the load reports any failure that lasts
+        if (write := next(writes, None)) is not None:  # the load reports any failure that lasts
             await asyncio.gather(*(send(write) for send in senders), return_exceptions=True)
+        return write is not None
 
     async def _await_answers(self, since_ns: int) -> bool:
         """Return whether each region gets answers to reads and writes sent after `since_ns`."""
         served = [region.served_ns for region in self.regions.values()]
-        within_s = max(WAIT_S_MAX, 4 * failover_s(self.cluster.protocol))
         return await poll_until(
             lambda: all(ns > since_ns for kinds in served for ns in kinds.values()),
-            within_s,
+            self._recovery_s_max(),
             POLL_S,
         )
 
@@ -263,17 +302,15 @@ class Run:
         )
 
     def _write_outage_s(self, since_ns: int, seconds: float) -> float:
-        """Return the write downtime since `since_ns`, as the simulator defines it.
+        """Return the workload's write downtime since `since_ns`, as the simulator defines it.
 
         The `seconds` before that time, and the last ones, show the latency without an outage.
         """
         now_ns, span_ns = time.monotonic_ns(), round(seconds * 1e9)
         self.samples.from_ns = since_ns
         self.samples.finish(now_ns)
-        protocol, replicas = self.cluster.protocol, self.cluster.voters
-        paths = protocol.request_paths(replicas)
-        outage_ns = shortest_outages_ns(paths, replicas, self.delays.round_trip_max_ns())
+        protocol = self.cluster.protocol
         calm = (since_ns - span_ns, since_ns), (now_ns - span_ns, now_ns)
-        outage_ns = lowered_after_loss(outage_ns, self.samples, *calm)
+        outage_ns = shortest_around_loss_ns(self._shortest_ns(), self.samples, *calm)
         downtime = Downtime(self.samples, self.homes, outage_ns, self.workload.open_loop, protocol)
         return downtime.metrics()["write_unavailable_s"]

@@ -3,6 +3,7 @@
 * A median needs runs with enough requests for its percentile, and enough seeds for a sign test.
   After a loss, it needs them for each server that can take over.
 * An outage needs enough elections for a high percentile, and more if it is near its bound.
+  Those trials end as soon as the probes are served again.
 * Near saturation, queues settle slowly, so the runs are longer.
 
 What would exceed the budget becomes a doubt, and the requirement is then not confirmed.
@@ -11,7 +12,6 @@ Every history is checked, but invariants only in a candidate's first run and its
 
 import math
 from collections.abc import Iterator, Sequence
-from itertools import product
 
 from msgspec.structs import replace
 
@@ -21,7 +21,7 @@ from concur.comparison.losses import Loss, high, is_repeatable, led_from, settli
 from concur.comparison.phases import LATENCIES, QUANTILES
 from concur.comparison.placement import read_share, requests_by_region
 from concur.comparison.results import Row
-from concur.comparison.run import Run, Task
+from concur.comparison.run import Measures, Run, Task
 from concur.node import Config
 from concur.parts.membership import leader_candidates
 from concur.search.evaluator import Evaluator
@@ -39,9 +39,10 @@ from concur.search.objective import (
 from concur.search.results import SURVIVE, Effort, Trial
 from concur.search_hints import two_digits
 from concur.simulate.downtime import KINDS, LOSS_MARGIN
+from concur.simulate.probes.commands import can_probe
 from concur.workloads import Recorded
 
-PROBES = 2
+FEW_SEEDS = 2
 TRIALS_P90, TRIALS_P95, TRIALS_MAX = 9, 19, 59
 EXCEEDED_MAX = 2
 """The p95 of `TRIALS_MAX` trials is within a bound if at most this many exceed it."""
@@ -93,14 +94,15 @@ class Evidence:
         settle_s = settling_s(self.one.protocol, given)
         least_s = max(settle_s / 3, min(REQUESTS_MIN / self.rate, DISCOVERY_S_MAX))
         brief_s = max(min(settle_s, SETTLED_COMMANDS / self.rate), least_s)
-        self.trial_s = max(settle_s, discovery_s), brief_s
+        is_probed = can_probe(self.one.protocol, given.machine)
+        self.trial_s = settle_s if is_probed else max(settle_s, discovery_s), brief_s
         """The time to settle after a loss, and the time that is then measured, for an outage."""
         self.needed_s = (
             given.seconds if is_trace else max([0.0, *map(self._needed_s, self.on_latency)])
         )
         wait_s = self.trial_s[0] + discovery_s * bool(self.on_latency)
         self.span_s = wait_s, max(brief_s, self.needed_s)
-        """Likewise for latency, whose tail would show even one client that has yet to learn."""
+        """Likewise for latency, which needs enough clients that have learnt of the loss."""
         if isinstance(load := given.workload, Recorded) and not is_repeatable(load):
             self.trial_s = settle_s, settle_s
             self.span_s = settle_s, max(given.seconds - 2 * (WARMUP_S_MAX + settle_s), settle_s)
@@ -121,14 +123,15 @@ class Evidence:
         self.doubts[str(bound)] = f"a run has under {requests:,.0f} such requests; raise --seconds"
         return 0.0
 
-    def probe(self, effort: Effort, count: int = PROBES) -> Trial:
+    def probe(self, effort: Effort, count: int = FEW_SEEDS, measures: Measures = "both") -> Trial:
         """Return the trial of `effort`, with `count` runs of each loss."""
-        self.evaluator.losses[self.index] = tuple(self._lose(_seeds(effort, count), self.span_s))
+        runs = self._lose(_seeds(effort, count), self.span_s, measures=measures)
+        self.evaluator.losses[self.index] = tuple(runs)
         return self._evaluate(effort)
 
     def fails_clearly(self, effort: Effort) -> bool:
         """Return whether a few losses rule the candidate out. If not, they are forgotten."""
-        for count, slack in ((1, 1.0), (PROBES, NEAR)):
+        for count, slack in ((1, 1.0), (FEW_SEEDS, NEAR)):
             trial = self.probe(effort, count)
             fatal = any(loss.survived is False for loss in trial.row.losses)
             if trial.row.valid is not True or (fatal and not self._is_busy(trial)):
@@ -167,6 +170,10 @@ class Evidence:
                 self.doubts.setdefault(str(bound), "the seeds fall on both sides of the bound")
             elif bound.metric in DOWNTIMES and (why := _unseen_downtime(bound, trial.row)):
                 self.doubts.setdefault(str(bound), why)
+        for loss in trial.row.losses:
+            if loss.survived and not loss.latency_ms:
+                why = f"too few requests followed the loss of {loss.region}; use a higher rate"
+                self.doubts |= dict.fromkeys(map(str, self.on_latency), why)
         growing = (Miss(f"its latency keeps growing{when}", 1.0) for when in self._growing(trial))
         trial = replace(trial, misses=trial.misses or tuple(growing), doubts=self.doubts)
         trial = evaluator.trials[self.index] = with_every_leader(evaluator, trial)
@@ -192,7 +199,7 @@ class Evidence:
 
     def medians(self, effort: Effort) -> Trial:
         """Run each loss, and make each server take over that has not done so often enough."""
-        seeds = effort.seeds if self.on_latency else effort.seeds[:PROBES]
+        seeds = effort.seeds if self.on_latency else effort.seeds[:FEW_SEEDS]
         runs, wanted = self._lose(seeds, self.span_s), len(seeds) if self.on_latency else 1
         protocol, (wait_s, measured_s) = self.one.protocol, self.span_s
         movable = leader_candidates(protocol, Config.of(protocol.roles(), len(self.one.regions), 0))
@@ -202,7 +209,7 @@ class Evidence:
             own = [run for run in runs if run.lost == task.lost]
             for region, host in successors(task).items():
                 won = len(list(led_from(region, own)))
-                forced = self._lose(seeds[won:wanted], span_s, task.lost, host)
+                forced = self._lose(seeds[won:wanted], span_s, task.lost, host, "workload")
                 runs += forced
                 if movable and not won and not any(led_from(region, forced)):
                     why = f"{host} ({region}) could not be made to take over"
@@ -217,7 +224,8 @@ class Evidence:
             losses = (x for x in trial.row.losses if len(x.trials) < self._trials(trial, x.region))
             if loss := worst_loss(losses):
                 seeds = _seeds(effort, self._trials(trial, loss.region))[len(loss.trials) :]
-                runs = self._lose(seeds[: max(len(loss.trials), 8)], self.trial_s, loss.region)
+                seeds = seeds[: max(len(loss.trials), 8)]
+                runs = self._lose(seeds, self.trial_s, loss.region, measures="outage")
                 if self.trial_s != self.span_s:
                     runs = [replace(run, phases={}) for run in runs]
                 evaluator.losses[self.index] += tuple(runs)
@@ -254,7 +262,8 @@ class Evidence:
 
     def _is_busy(self, trial: Trial) -> bool:
         busiest = (run.bottleneck for run in trial.row.all_runs)
-        return any(one and one.headroom and one.utilization >= FULL for one in busiest)
+        is_full = any(one and one.utilization >= FULL for one in busiest)
+        return is_full and self.given.workload.open_loop
 
     def _growing(self, trial: Trial) -> Iterator[str]:
         """Yield when latency grew in every run, so that a longer one would miss any bound."""
@@ -263,7 +272,7 @@ class Evidence:
             groups = {f" after the loss of {x.region}": x.runs for x in by_leader(trial.row.losses)}
             groups |= {} if self.evaluator.has_faults else {"": trial.row.runs}
             for when, runs in groups.items():
-                if len(runs) > PROBES and all(run.growth > GROWTH_MAX for run in runs):
+                if len(runs) > FEW_SEEDS and all(run.growth > GROWTH_MAX for run in runs):
                     yield when
 
     def _tasks(self, seed: int, span_s: tuple[float, float]) -> list[Task]:
@@ -276,16 +285,19 @@ class Evidence:
         span_s: tuple[float, float],
         lost: str | None = None,
         successor: str | None = None,
+        measures: Measures = "both",
     ) -> list[Run]:
         """Return a run for each seed, of the loss `lost` or of every loss."""
         tasks = {
-            (task.lost, seed, span_s, successor): task
+            (task.lost, seed, span_s, successor, measures): task
             for seed in seeds
             for task in self._tasks(seed, span_s)
             if lost in (None, task.lost)
         }
         new = {
-            key: replace(task, successor=successor, audited=not self._runs and not place)
+            key: replace(
+                task, successor=successor, measures=measures, audited=not self._runs and not place
+            )
             for place, (key, task) in enumerate(tasks.items())
             if key not in self._runs
         }
@@ -312,21 +324,20 @@ class Evidence:
 
 def _settles_late(loss: Loss) -> bool:
     """Return whether some runs still had a backlog, although the cluster can work it off."""
-    keeps_up = [run.recovered and not run.saturated_at for run in loss.runs]
+    keeps_up = [run.recovered and not run.saturated_at for run in loss.runs if run.timeline]
     return any(keeps_up) and (not all(keeps_up) or any(r.growth < DRAINING for r in loss.runs))
 
 
 def _unseen_downtime(bound: Requirement, row: Row) -> str:
     """Return why the runs cannot show that a bound on downtime holds, or ""."""
-    groups = [(row.runs, 0.0), *((x.trials, x.latency_ms.get("p999", 0) / 1e3) for x in row.losses)]
-    if not (groups := [group for group in groups if group[0][0].longest_gap_s]):
-        return "no failure was simulated; add --survive 1 or --faults"
+    if not row.runs[0].longest_gap_s:  # after a loss, every wait above the usual latency counts
+        return "" if row.losses else "no failure was simulated; add --survive 1 or --faults"
     calm_s = max(seconds for run in row.runs for seconds in run.calm_gap_s.values())
-    for (runs, settled_s), kind in product(groups, KINDS):
-        gaps = ((run.longest_gap_s[kind], run.shortest_outage_s.get(kind, 0.0)) for run in runs)
+    for kind in KINDS:
+        gaps = ((run.longest_gap_s[kind], run.shortest_outage_s.get(kind, 0.0)) for run in row.runs)
         unseen_s = high([gap_s if gap_s <= shortest_s else 0.0 for gap_s, shortest_s in gaps])
         applies = bound.metric.startswith((kind, "unavailable"))
-        if applies and unseen_s > max(bound.bound, LOSS_MARGIN * max(calm_s, settled_s)):
+        if applies and unseen_s > max(bound.bound, LOSS_MARGIN * calm_s):
             return f"waits of {figure(unseen_s)} s were too short to count as downtime"
     return ""
 

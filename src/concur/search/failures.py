@@ -219,9 +219,8 @@ def noise_tasks(one: Deployment, given: Setting, seed: int) -> tuple[Task, Task]
     calm = Task(0, one.protocol, seed, Schedule(), given, one.regions, audited=False)
     # Unless the protocol moves its leader, a calm run has all its elections at the start.
     brief = given if one.protocol.moves_leader else resized(given, given.seconds / 5)
-    return replace(calm, schedule=Schedule(noisy, given.seconds + PAUSE_S)), replace(
-        calm, setting=brief
-    )
+    schedule = Schedule(noisy, given.seconds + PAUSE_S)
+    return replace(calm, schedule=schedule, measures="workload"), replace(calm, setting=brief)
 
 
 def resized(given: Setting, seconds: float) -> Setting:

@@ -39,6 +39,6 @@ def on_server(evaluator: Evaluator, best: Trial, given: Setting, seconds: float)
             evidence = Evidence(other, best.index)
             measured_s = max(evidence.trial_s[1], seconds * isinstance(given.workload, Recorded))
             evidence.span_s = settling_s(best.deployment.protocol, given), measured_s
-            lost = evidence.probe(effort, 1)
+            lost = evidence.probe(effort, 1, "workload")
             found = found if SURVIVE in evidence.doubts else lost
     return found

@@ -1,5 +1,7 @@
 """Measure downtime for reads and for writes, in each region of the clients.
 
+`Downtime` infers it from the workload's requests; `concur.simulate.probes` measures it directly.
+
 A group of requests is down while one of them waits and none of them is answered, for at least a
 threshold. Time without a waiting request is no outage, and neither is the time for which a request
 waits for its own client to restart.
@@ -55,10 +57,19 @@ def shortest_outages_ns(
     return [shortest_outage_ns(round_trip_ns, count) for count in trips]
 
 
-def lowered_after_loss(
+def shortest_outage_above_ns(calm_ns: int, settled_ns: int, usual_ns: int) -> int:
+    """Return a shortest outage just above the latencies before a loss and once settled.
+
+    The second counts only up to the `usual_ns`, so that a cluster that stays stalled is down.
+    """
+    above_settled_ns = min(round(LOSS_MARGIN * settled_ns), usual_ns)
+    return max(round(LOSS_MARGIN * calm_ns), above_settled_ns, LOSS_OUTAGE_NS)
+
+
+def shortest_around_loss_ns(
     outage_ns: Sequence[int], samples: Samples, before: Span, settled: Span
 ) -> list[int]:
-    """Lower the shortest outages to just above the latencies `before` a loss and once `settled`.
+    """Fit the shortest outages to the workload's latencies `before` a loss and once `settled`.
 
     A read may wait for a write, so its threshold is above both. A kind with too few settled
     requests to show its latency keeps its threshold.
@@ -67,12 +78,15 @@ def lowered_after_loss(
         [r for r in samples.requests() if r.answered and start <= r.due_ns and r.end_ns < end]
         for start, end in (before, settled)
     )
-    lowered = list(outage_ns)
+    fitted = list(outage_ns)
     for read, usual_ns in enumerate(outage_ns):
         if sum(r.read == read for r in late) >= CALM_REQUESTS_MIN:
-            slowest_ns = max(r.end_ns - r.due_ns for r in (*early, *late) if read or not r.read)
-            lowered[read] = min(usual_ns, max(round(LOSS_MARGIN * slowest_ns), LOSS_OUTAGE_NS))
-    return lowered
+            calm_ns, settled_ns = (
+                max((r.end_ns - r.due_ns for r in part if read or not r.read), default=0)
+                for part in (early, late)
+            )
+            fitted[read] = shortest_outage_above_ns(calm_ns, settled_ns, usual_ns)
+    return fitted
 
 
 def longest_gaps_s(requests: Iterable[Request], regions: Sequence[str]) -> dict[str, float]:
@@ -87,60 +101,33 @@ def longest_gaps_s(requests: Iterable[Request], regions: Sequence[str]) -> dict[
     return found
 
 
-class Downtime:
-    """The outages of a finished run.
+class Outages:
+    """The times without service that fall into a `window`.
 
-    `regions` holds the region of each client, and `outage_ns` the shortest outage of writes and of
-    reads. `outages` maps a region and a kind, if it had requests, to spans in nanoseconds.
+    `outages` maps a region and a kind, if it had requests, to spans in nanoseconds. `outage_ns` is
+    the shortest outage of writes and of reads.
     """
 
     def __init__(
-        self,
-        samples: Samples,
-        regions: Sequence[str],
-        outage_ns: Sequence[int],
-        open_loop: bool,
-        protocol: Protocol | None = None,
+        self, spans: dict[tuple[str, str], list[Span]], outage_ns: Sequence[int], window: Span
     ) -> None:
+        first, last = window
         self.outage_ns = outage_ns
-        loses_requests = isinstance(protocol, Profile)
-        self._overall = [] if loses_requests else samples.outages
-        groups: defaultdict[int, dict[str, list[Request]]]
-        groups = defaultdict(lambda: defaultdict(list))
-        for request in samples.requests():
-            changes = samples.client_changes.get(request.client, ())
-            later = bisect_right(changes, (request.due_ns, True))
-            if later and not changes[later - 1][1]:  # the client was down
-                if later == len(changes) or changes[later][0] > request.end_ns:
-                    continue
-                request = request._replace(due_ns=changes[later][0])
-            groups[request.read][regions[request.client]].append(request)
-        if loses_requests:
-            for by_region in groups.values():
-                by_region.update({name: _until_overtaken(own) for name, own in by_region.items()})
-        self.outages: dict[tuple[str, str], list[Span]] = {}
-        of_kind = {read: list(chain(*by_region.values())) for read, by_region in groups.items()}
-        longest_ns = max((outage_ns[read] for read in groups), default=0)
-        total = [*self._overall, *_stalls(list(chain(*of_kind.values())), longest_ns)]
-        for read, by_region in groups.items():
-            wider = _stalls(of_kind[read], outage_ns[read])
-            for region, requests in by_region.items():
-                noticed = [
-                    (start, end)
-                    for start, end in wider
-                    if any(r.due_ns < end and r.end_ns > start for r in requests)
-                ]
-                others = [] if open_loop else groups.get(not read, {}).get(region, [])
-                own = _stalls(requests, outage_ns[read], _stalls(others, outage_ns[not read]))
-                self.outages[region, KINDS[read]] = [
-                    (max(start, samples.from_ns), min(end, samples.to_ns))
-                    for start, end in _merged([*total, *noticed, *own])
-                    if start < samples.to_ns and end > samples.from_ns
-                ]
+        self.outages = {
+            group: [(max(a, first), min(b, last)) for a, b in own if a < last and b > first]
+            for group, own in spans.items()
+        }
 
     def shortest_s(self) -> dict[str, float]:
         """Return the shortest outage that counts, for each kind that had requests."""
         return {kind: self.outage_ns[KINDS.index(kind)] / 1e9 for _, kind in sorted(self.outages)}
+
+    def lengths_s(self) -> dict[str, dict[str, list[float]]]:
+        """Return the length of each outage, by region and kind."""
+        found: dict[str, dict[str, list[float]]] = {}
+        for (region, kind), spans in sorted(self.outages.items()):
+            found.setdefault(region, {})[kind] = [(end - start) / 1e9 for start, end in spans]
+        return found
 
     def by_region(self) -> dict[str, dict[str, float]]:
         """Return `{region: {"read": seconds, "write": seconds}}`."""
@@ -156,6 +143,54 @@ class Downtime:
             f"{kind}_unavailable_s": max((one.get(kind, 0.0) for one in regions), default=0.0)
             for kind in KINDS
         }
+        return worst | {"unavailable_s": max(worst.values())}
+
+
+class Downtime(Outages):
+    """The outages that a finished run's requests show. `regions` holds each client's region."""
+
+    def __init__(
+        self,
+        samples: Samples,
+        regions: Sequence[str],
+        outage_ns: Sequence[int],
+        open_loop: bool,
+        protocol: Protocol | None = None,
+    ) -> None:
+        loses_requests = isinstance(protocol, Profile)
+        self._overall = [] if loses_requests else samples.outages
+        groups: defaultdict[int, dict[str, list[Request]]]
+        groups = defaultdict(lambda: defaultdict(list))
+        for request in samples.requests():
+            changes = samples.client_changes.get(request.client, ())
+            later = bisect_right(changes, (request.due_ns, True))
+            if later and not changes[later - 1][1]:  # the client was down
+                if later == len(changes) or changes[later][0] > request.end_ns:
+                    continue
+                request = request._replace(due_ns=changes[later][0])
+            groups[request.read][regions[request.client]].append(request)
+        if loses_requests:
+            for by_region in groups.values():
+                by_region.update({name: _until_overtaken(own) for name, own in by_region.items()})
+        spans: dict[tuple[str, str], list[Span]] = {}
+        of_kind = {read: list(chain(*by_region.values())) for read, by_region in groups.items()}
+        longest_ns = max((outage_ns[read] for read in groups), default=0)
+        total = [*self._overall, *_stalls(list(chain(*of_kind.values())), longest_ns)]
+        for read, by_region in groups.items():
+            wider = _stalls(of_kind[read], outage_ns[read])
+            for region, requests in by_region.items():
+                noticed = [
+                    (start, end)
+                    for start, end in wider
+                    if any(r.due_ns < end and r.end_ns > start for r in requests)
+                ]
+                others = [] if open_loop else groups.get(not read, {}).get(region, [])
+                own = _stalls(requests, outage_ns[read], _stalls(others, outage_ns[not read]))
+                spans[region, KINDS[read]] = merged([*total, *noticed, *own])
+        super().__init__(spans, outage_ns, (samples.from_ns, samples.to_ns))
+
+    def metrics(self) -> dict[str, float]:
+        worst = super().metrics()
         overall_s = sum(end - start for start, end in self._overall) / 1e9
         return worst | {"unavailable_s": max(overall_s, *worst.values())}
 
@@ -182,7 +217,7 @@ def _stalls(requests: list[Request], outage_ns: int, blocked: Sequence[Span] = (
     if not answers and len(requests) >= UNSERVED_REQUESTS_MIN:
         blocked = [*blocked, (min(r.due_ns for r in requests), max(r.end_ns for r in requests))]
     stalls = []
-    for start, end in _merged([*blocked, *((r.due_ns, r.end_ns) for r in requests)]):
+    for start, end in merged([*blocked, *((r.due_ns, r.end_ns) for r in requests)]):
         for cut in (*answers[bisect_right(answers, start) : bisect_left(answers, end)], end):
             if cut - start >= outage_ns:
                 stalls.append((start, cut))
@@ -190,7 +225,8 @@ def _stalls(requests: list[Request], outage_ns: int, blocked: Sequence[Span] = (
     return stalls
 
 
-def _merged(spans: Iterable[Span]) -> list[Span]:
+def merged(spans: Iterable[Span]) -> list[Span]:
+    """Return the union of `spans`, in order."""
     merged: list[Span] = []
     for start, end in sorted(spans):
         if merged and start <= merged[-1][1]:

@@ -84,6 +84,11 @@ class Serving:
             ranked = self._preferences[id] = sorted(gateways, key=rank)
             connections[ranked[0].id] += 1
 
+    def connect_like(self, slot: NodeSlot, other: NodeSlot) -> None:
+        """Give a further client the gateways of the client `other`."""
+        slot.stream = False
+        self._preferences[slot.id] = self._preferences[other.id]
+
     def start(self, slot: NodeSlot) -> None:
         """Give a new incarnation of a node its part, whose state a crash loses."""
         if slot.id in self._thrifty:

@@ -1,0 +1,242 @@
+"""Run a probe for the reads and one for the writes of each client region, on every shard.
+
+A probe has client nodes of its own, on the hosts of the workload's clients. So it has their
+timeouts, and the faults of their links and clocks.
+
+A failure may block only some keys: those of one partition, or of a dead replica's commands. When a
+request of the workload is overdue, its region's probe therefore tries the same keys. If the probe
+is served, the client merely had yet to learn of the failure. Otherwise the wait is an outage.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from itertools import count, product
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from msgspec.structs import replace
+
+from concur.effects import Definite, Indefinite, Invoke, Ok, Outcome
+from concur.faults.observer import Observer
+from concur.histories import History
+from concur.machines import Machine
+from concur.parts.transactions.protocol import ShardedProtocol
+from concur.simulate.downtime import KINDS, Outages, Span, merged, shortest_outage_above_ns
+from concur.simulate.hosts import NodeSlot
+from concur.simulate.probes.commands import on_same_keys, probe_command, probe_key
+from concur.simulate.probes.probe import Pace, Probe
+from concur.simulate.world import World
+
+if TYPE_CHECKING:
+    from concur.simulate.hosts import Envelope
+
+FIRST_PROCESS = 1_000_000_000
+"""In the history, each request of a probe is a process, numbered above those of the workload."""
+
+
+class _Sent(NamedTuple):
+    command: Any
+    at_ns: int
+    recorded: int = -1
+
+
+class _SimulatedProbe(Probe):
+    """A probe with its client nodes. It is served if any of them is."""
+
+    def __init__(self, region: str, read: bool, pace: Pace, shard: int, key: str) -> None:
+        super().__init__(region, read, pace)
+        self.shard, self.key = shard, key
+        self.in_flight: dict[str, dict[int, _Sent]] = {}  # by client node and operation
+        self.overdue: _Sent | None = None  # the workload's request whose keys it is trying
+
+
+class Prober(Observer):
+    """Adds probes to a world that has not started.
+
+    `regions` gives the region of each of the workload's clients, and `beside` those of each region
+    that get probes. `kinds` has True for reads and False for writes. `usual_ns` is the shortest
+    outage of writes and of reads that the network allows.
+    """
+
+    def __init__(
+        self,
+        world: World,
+        regions: Mapping[str, str],
+        beside: Mapping[str, Sequence[str]],
+        kinds: Sequence[bool],
+        usual_ns: Sequence[int],
+    ) -> None:
+        self.world, self.regions = world, regions
+        self.machine: Machine[Any, Any] = world.machine
+        self.pace = Pace.of(world.protocol, world.round_trip_max_ns())
+        self.shortest_ns = list(usual_ns)
+        """The shortest outage of writes and of reads. It grows to exceed their calm latency."""
+        self.probes: list[_SimulatedProbe] = []
+        self._probe_of: dict[str, _SimulatedProbe] = {}
+        self._history: History | None = None
+        self._completions: Callable[[str, int, Outcome, int], None] | None = None
+        self._numbers = count(1)
+        self._pending: defaultdict[tuple[str, bool], dict[tuple[str, int], _Sent]]
+        self._pending = defaultdict(dict)  # the workload's requests, by region and kind
+        self._ticker = 0
+        self._has_faults = self._is_stopped = False
+        self._shards = 1
+        if isinstance(world.protocol, ShardedProtocol):
+            self._shards = len(world.protocol.groups(world.config))
+        for (name, region), read, shard in product(enumerate(beside), kinds, range(self._shards)):
+            probe = _SimulatedProbe(region, read, self.pace, shard, probe_key(name))
+            self.probes.append(probe)
+            for client in beside[region]:
+                self._add_client(probe, world.places[client])
+        world.attach(self)
+
+    def _add_client(self, probe: _SimulatedProbe, neighbour: NodeSlot) -> None:
+        world, role = self.world, neighbour.role
+        id = f"probe{len(self._probe_of) + 1}"
+        slot = world.places[id] = NodeSlot(neighbour.host, id, role, world.costs.of(role.cost))
+        neighbour.host.places.append(slot)
+        self._probe_of[id], probe.in_flight[id] = probe, {}
+        if world.costs.gateway is not None:
+            world.serving.connect_like(slot, neighbour)
+            return
+        roles = dict(world.node_config.roles)
+        roles["client"] = (*roles["client"], id)
+        world.node_config = replace(world.node_config, roles=tuple(roles.items()))
+
+    def start(self, faults_ns: Sequence[int], history: History | None) -> None:
+        """Schedule the probes for faults at these times. Call it once the load has started."""
+        world, self._history = self.world, history
+        self._completions, world.completions = world.completions, self._completed
+        world.at(max(min(faults_ns) - self.pace.lead_ns, world.now), self._tick, self._ticker)
+        for at_ns in sorted(set(faults_ns)):
+            world.at(at_ns + 1, self._on_fault)
+
+    def stop(self) -> None:
+        self._is_stopped = True
+
+    # --- results ----------------------------------------------------------------------------------
+
+    def is_served(self, since_ns: int) -> bool:
+        """Return whether each probe's last request, sent after `since_ns`, was answered in time."""
+        return all(
+            probe.is_served(since_ns, self.shortest_ns[probe.read], self.world.now)
+            and not (probe.overdue or self._oldest_overdue(probe))
+            for probe in self.probes
+        )
+
+    def outages(self, shortest_ns: Sequence[int], window: Span) -> Outages:
+        """Return the outages in `window`. A region is down while any shard is."""
+        spans: defaultdict[tuple[str, str], list[Span]] = defaultdict(list)
+        for probe in self.probes:
+            own = probe.outages(shortest_ns[probe.read], self.world.now)
+            spans[probe.region, KINDS[probe.read]] += own
+        return Outages({group: merged(own) for group, own in spans.items()}, shortest_ns, window)
+
+    # --- sending ----------------------------------------------------------------------------------
+
+    def _on_fault(self, _: None) -> None:
+        self._has_faults = True
+        for probe in self.probes:
+            usual_ns = self.shortest_ns[probe.read]
+            self.shortest_ns[probe.read] = shortest_outage_above_ns(
+                probe.calm_ns, usual_ns, usual_ns
+            )
+            if probe.overdue is None:
+                probe.on_fault(self.world.now)
+        self._ticker += 1
+        self._tick(self._ticker)
+
+    def _tick(self, ticker: int) -> None:
+        if ticker != self._ticker or self._is_stopped:
+            return
+        for probe in self.probes:
+            if probe.is_due(self.world.now):
+                self._send(probe)
+        self.world.at(self.world.now + self.pace.tick_ns, self._tick, ticker)
+
+    def _send(self, probe: _SimulatedProbe) -> None:
+        world = self.world
+        running = [id for id in probe.in_flight if world.places[id].host.up]
+        if not running:  # the crash of a client is no outage
+            probe.abandon(world.now)
+            probe.overdue = None
+            return
+        if probe.since_ns is None and (overdue := self._oldest_overdue(probe)):
+            probe.overdue = self._pending[probe.region, probe.read].pop(overdue)
+        is_first = probe.since_ns is None
+        probe.on_send(world.now)
+        for id in running:
+            if is_first or len(probe.in_flight[id]) < self.pace.in_flight_max:
+                self._invoke(probe, id)
+
+    def _invoke(self, probe: _SimulatedProbe, id: str) -> None:
+        machine, now, op = self.machine, self.world.now, next(self._numbers)
+        key = probe.key
+        if machine.name == "transactions":  # those on one key would abort each other
+            key = probe_key(op, probe.shard, self._shards)
+        command = on_same_keys(machine, probe.overdue.command, op) if probe.overdue else None
+        if command is None:
+            command = probe_command(machine, key, probe.read, op)
+        recorded = -1
+        if self._history is not None:
+            recorded = self._history.invoke(FIRST_PROCESS + op, *machine.event(command), now)
+        probe.in_flight[id][op] = _Sent(command, now, recorded)
+        self.world.invoke(id, op, machine.encode(command))
+
+    def _oldest_overdue(self, probe: Probe) -> tuple[str, int] | None:
+        pending = self._pending[probe.region, probe.read]
+        oldest = next(iter(pending), None)
+        if oldest is None or not self._has_faults:
+            return None
+        waited_ns = self.world.now - pending[oldest].at_ns
+        return oldest if waited_ns >= self.shortest_ns[probe.read] else None
+
+    # --- events -----------------------------------------------------------------------------------
+
+    def on_arrival(self, envelope: "Envelope") -> bool:
+        slot, event = envelope[0], envelope[1]
+        if type(event) is Invoke and event.body and slot.id in self.regions:
+            command = self.machine.recall(event.body)
+            group = self.regions[slot.id], self.machine.read_only(command)
+            self._pending[group][slot.id, event.op] = _Sent(command, self.world.now)
+        return False
+
+    def on_crash(self, host: str, torn: bool, wiped: bool) -> None:
+        for slot in self.world.hosts[host].places:
+            if probe := self._probe_of.get(slot.id):
+                for op in list(probe.in_flight[slot.id]):
+                    self._completed(slot.id, op, Indefinite("the client crashed"), self.world.now)
+            for pending in self._pending.values():
+                for request in [request for request in pending if request[0] == slot.id]:
+                    del pending[request]
+
+    def _completed(self, id: str, op: int, outcome: Outcome, time: int) -> None:
+        probe = self._probe_of.get(id)
+        if probe is None:
+            for read in (False, True):
+                self._pending[self.regions.get(id, ""), read].pop((id, op), None)
+            assert self._completions is not None
+            self._completions(id, op, outcome, time)
+        elif sent := probe.in_flight[id].pop(op, None):
+            self._record(sent, outcome, time)
+            if isinstance(outcome, Ok) and probe.on_answer(sent.at_ns, time):
+                self._judge_overdue(probe)
+
+    def _judge_overdue(self, probe: _SimulatedProbe) -> None:
+        """If the keys of an overdue request were blocked, the outage began with that request."""
+        overdue, probe.overdue = probe.overdue, None
+        if overdue is not None:
+            start, end = probe.waits.pop()
+            if end - start >= self.shortest_ns[probe.read]:
+                probe.waits.append((overdue.at_ns, end))
+
+    def _record(self, sent: _Sent, outcome: Outcome, time: int) -> None:
+        if self._history is None:
+            return
+        kind: Any
+        if isinstance(outcome, Ok):
+            result = self.machine.decode_result(outcome.result)
+            kind, value, error = self.machine.completion(sent.command, result)
+        else:
+            kind = "fail" if isinstance(outcome, Definite) else "info"
+            value, error = None, outcome.error
+        self._history.complete(sent.recorded, kind, value, time, error)
