@@ -79,6 +79,11 @@ class Builder:
         written = tree.instance if record.origin in type(tree.instance).__mro__ else None
         strict = self._validates or tree.reading is Reading.VIEW or not tree.given
         instance = restore(record, values, free, strict, written)
+        for name, stored, plan in tree.plan.fields if written is not None and record.hooks else ():
+            is_opaque = stored in tree and any(each.custom for each in plan.reachable)
+            if is_opaque and known(_tree_of(getattr(instance, name), plan)) != known(tree[stored]):
+                problem = Unfit("a hook would change it at each read; assign a new value instead")
+                raise problem.inside(f".{name}")
         defaulted = [name for name in free if getattr(instance, name, None) is values.get(name)]
         record.mark_unset(instance, ",".join([tree.unset or "", *defaulted]))
         return instance
@@ -116,6 +121,8 @@ class Builder:
 def _constructed(tree: Fields, values: dict[Any, Any]) -> Any:
     """Pass an untyped record through its class, and update the tree with the results."""
     record = tree.record
+    if tree.unknown and record.forbids_unknown:
+        raise Unfit(f"{record.cls.__name__} forbids the fields {[*tree.unknown]!r:.80}")
     fields = zip(record.fields.values(), tree.plan.parts, strict=True)
     simple = [(f, plan) for f, plan in fields if f.stored in tree.given and not plan.has_records]
     if type(record) is Model:  # its validators expect the input as it was, and know aliases

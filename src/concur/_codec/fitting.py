@@ -305,6 +305,8 @@ def _may_confuse(arm: Plan, other: Plan) -> bool:
 
 
 def _parse(kind: Any, text: Any) -> Any:
+    if not (is_textual(kind) or isinstance(text, kind)):
+        raise TypeError(f"a {kind.__name__} is declared; add its class with concur.register_type")
     return kind(text) if type(text) is str and is_textual(kind) else text
 
 

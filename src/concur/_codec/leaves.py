@@ -30,7 +30,7 @@ STORABLE = (
 )
 
 _TIME_PARTS = "year", "month", "day", "hour", "minute", "second", "microsecond", "tzinfo", "fold"
-_BASES = (*TIMES, dict, list, tuple, set, frozenset, str, bytes, int, float, Decimal)
+_BASES = (*SCALARS, *TIMES, timedelta, Decimal, dict, list, tuple, set, frozenset)
 
 
 class Custom(NamedTuple):
@@ -95,6 +95,8 @@ def plain(value: Any) -> Any:
     if base in TIMES:
         parts = [name for name in _TIME_PARTS if hasattr(base, name)]
         copy = base(**{name: getattr(base, name).__get__(value) for name in parts})
+    elif base is timedelta:
+        copy = timedelta(value.days, value.seconds, value.microseconds)
     elif object.__getstate__(value):  # its attributes would be lost
         return value
     else:

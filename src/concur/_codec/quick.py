@@ -44,9 +44,9 @@ def pack_exact(value: Any, plan: Plan, packer: Packer, levels: int = LEVELS_MAX)
             restore(record, _copy(record.values(value)), strict=True, written=value)
         return packer.noted(packed, record.names[0], record.unset(value))
     if kind is not dict and kind not in TAGS:
-        if plan.base:
+        if type(leaf := flatten(value, False)) is not kind:
             raise LookupError
-        return packer.pack(flatten(value, False))
+        return packer.pack(leaf)
     part = plan.parts[-1]
     if _are_scalars(value, plan.parts[0]) and (
         kind is not dict or _are_scalars(value.values(), part)

@@ -5,6 +5,7 @@ The classes of attrs and pydantic are recognised by their attributes, so neither
 
 import dataclasses
 import sys
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from copy import deepcopy
@@ -145,6 +146,7 @@ class RecordClass:
                 self.tags = [config.tag]
             self.tag = config.tag_field, self.tags[0]
         self.is_array_like = bool(config and config.array_like)
+        self.forbids_unknown = bool(config and config.forbid_unknown_fields)
         self.has_validators = type(self) is _Attrs or hasattr(cls, "__pydantic_validator__")
 
     @cached_property
@@ -439,7 +441,7 @@ def _without_context(hook: Any) -> Callable[[Any], Any]:
     return lambda instance: hook(instance, *[None] * (hook.__code__.co_argcount - 1))
 
 
-_CONSTANT = (list, dict, set, frozenset, tuple, str, bytes, int, float, bool, Decimal)
+_CONSTANT = (list, dict, set, frozenset, tuple, str, bytes, int, float, bool, Decimal, Counter)
 
 
 def _default(value: Any, factory: Any, absent: Any) -> Default | None:

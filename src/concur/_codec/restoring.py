@@ -4,6 +4,7 @@ Hooks such as `__post_init__` run, and their changes to the fields are undone. I
 what the hooks derived may rest on them, so they run again on a stand-in whose fields never change.
 """
 
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Collection, Mapping, Set
 from functools import lru_cache
 from operator import is_
@@ -13,6 +14,8 @@ from concur._codec.leaves import LEAVES, Unfit
 from concur._codec.records import Model, RecordClass, record_class
 from concur._codec.trees import COLLECTIONS
 from concur._codec.writers import warn_once
+
+_MUTABLE = (list, set, dict, Counter, OrderedDict, defaultdict)
 
 READS_MAX = 10_000
 """Ends a hook that loops until a field of the stand-in changes."""
@@ -176,12 +179,12 @@ class _Saved:
         for value in (todo := list(fields.values())):
             if (kind := value.__class__) in LEAVES:
                 continue
-            if kind is tuple or kind is frozenset:
+            if issubclass(kind, tuple | frozenset):
                 todo += value
-            elif (record := record_class(kind)) or kind in (list, dict, set):
+            elif (record := record_class(kind)) or kind in _MUTABLE:
                 contents = record.values(value) if record else value.copy()
                 self._parts.append((value, contents))
-                todo += contents.values() if type(contents) is dict else contents
+                todo += contents.values() if isinstance(contents, dict) else contents
 
     def undo(self) -> bool:
         """Put the contents back in place, and return whether any had changed."""
@@ -202,7 +205,7 @@ class _Saved:
 def _items(container: Any) -> Any:
     if type(container) is set:
         return sorted(container, key=id)
-    return (*container, *container.values()) if type(container) is dict else container
+    return (*container, *container.values()) if isinstance(container, dict) else container
 
 
 def _derive_again(record: RecordClass, instance: Any, saved: _Saved) -> None:

@@ -2,6 +2,7 @@
 
 import re
 from collections import Counter, OrderedDict, defaultdict
+from dataclasses import dataclass
 from datetime import UTC, date, datetime
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
@@ -97,6 +98,7 @@ def test_a_declared_class_reads_back_as_itself(value, kind):
 @pytest.mark.parametrize(
     ("value", "kind", "complaint"),
     [
+        (Name("a"), Name, "concur.register_type"),
         (Page(), list, "concur.register_type"),
         (np.timedelta64(1, "ns"), None, "found a timedelta64"),
         (0.1, np.float32, "would read back"),
@@ -124,7 +126,24 @@ def test_a_registered_class_is_stored_as_its_encoding():
             register_type(cls, encode=str, decode=str)
 
 
+def test_a_hook_changes_no_such_value_at_each_read():
+    @dataclass
+    class Cart:
+        seen: Counter[str]
+        fee: Money | None = None
+
+        def __post_init__(self):
+            self.seen["made"] += 1
+            if self.fee:
+                self.fee.cents += 1
+
+    assert decode(encode(Cart(Counter()), Cart), Cart).seen == {"made": 1}
+    with pytest.raises(BadInput, match=r"\.fee: a hook would change it"):
+        encode(Cart(Counter(), Money(1)), Cart)
+
+
 def test_a_key_is_the_built_in_that_it_equals():
+    assert encode_key(np.True_) == encode_key(True) != encode_key(1)
     keys = Name("a"), np.int64(1), Point(np.int8(1), date.min)
     assert [*map(encode_key, keys)] == [*map(encode_key, ("a", 1, (1, date.min)))]
 

@@ -169,6 +169,14 @@ def test_a_model_validates_the_input_as_it_was_given():
         assert read(write({name: 1, **given}), Sale) == Sale(userId=1, **given)
 
 
+def test_a_class_may_forbid_extra_keys_in_untyped_data():
+    struct = msgspec.defstruct("User", [("id", int)], forbid_unknown_fields=True)
+    for cls in struct, pydantic.create_model("User", id=int, __config__={"extra": "forbid"}):
+        assert read(ANN, cls).id == 1
+        with pytest.raises(Undecodable, match="name"):
+            read(write(decode(ANN)), cls)
+
+
 def test_a_dataclass_names_itself_without_a_type():
     assert read(Written([Data(5)]).data, list[Data]) == [Data(5)]
     assert read(write(Box(Data(5))), Box[Data]) == Box(Data(5))
