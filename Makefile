@@ -19,7 +19,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help demo test test-slow test-long test-released test-lowest test-python dist docs verify lint fix stubs bench soak campaign campaign-lifecycle campaign-honu clean env-plots env-dev
 
 help:
-	@echo "make demo         compare six protocols under faults, write concur-report.html"
+	@echo "make demo         compare six protocols as a region fails, write concur-report.html"
 	@echo "make test         run the quick tests, which cover every feature"
 	@echo "make test-slow    run the other tests that CI runs"
 	@echo "make test-long    run all tests with more seeds and larger bounds; resumes, and takes SHARD=1/4"
@@ -41,7 +41,8 @@ help:
 
 demo: env-plots
 	$(BIN)/concur compare raft multi-paxos epaxos craq abd unreplicated --network wan-5 \
-	  --workload ycsb-a:rate_total=60 --faults leader-crash --seconds 12 --seeds 0:4 --html concur-report.html
+	  --workload ycsb-a:rate_total=40 --clients 10 --leader virginia --lose virginia \
+	  --seconds 4 --seeds 0:4 --html concur-report.html
 
 # Tests that must not run concurrently share @pytest.mark.xdist_group("processes").
 PYTEST = $(BIN)/python -m pytest -n auto --dist loadgroup $(if $(SHARD),--shard=$(SHARD))

@@ -11,7 +11,7 @@ from pathlib import Path
 from PIL import Image
 
 PICTURE = Path(__file__).resolve().parent / "images" / "report.png"
-WIDTH, HEIGHT = 1280, 1250
+WIDTH, HEIGHT = 1366, 768
 
 
 def main() -> None:

@@ -66,7 +66,7 @@ def test_a_protocol_in_a_file_runs_in_workers_and_its_name_stays_text(tmp_path):
     assert found.rows[0].protocol == "[/mine] $x^$:batch_max=2"
     assert found.rows[0].parameters == {"batch_max": 2}
     assert found.valid is True
-    assert html(found).count(">[/mine] $x^$:batch_max=2</text>") == 6
+    assert html(found).count(">[/mine] $x^$:batch_max=2</text>") == 7
 
 
 def test_rows_have_their_own_replicas_and_the_new_keys(result):

@@ -40,6 +40,7 @@ def without_charts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Skip the slow charts in the short suite, for a test that does not look at them."""
     if not LONG:
         monkeypatch.setattr("concur.comparison.report.page._charts", lambda found: "")
+        monkeypatch.setattr("concur.comparison.report.decision.drawing", lambda found: "")
 
 
 @functools.cache
@@ -104,6 +105,7 @@ def test_every_chart_has_a_title_and_a_description(text: str) -> None:
     drawn = tags(text, "svg")
     titles = [words(e) for svg in drawn for e in svg if e.tag.endswith("title")]
     assert titles == [
+        "The leading candidates",
         "Throughput over time",
         "Latency distribution",
         "Downtime",
@@ -153,7 +155,7 @@ def test_many_rows_have_quantiles_for_curves_and_sorted_bars(text: str) -> None:
     found, report = with_longest_name(scaled(charts.CURVES_MAX + 1, 24))
     drawn = {svg.get("aria-labelledby", "").split("-title")[0]: svg for svg in tags(report, "svg")}
     assert drawn.keys() == {
-        "timeline", "latency", "unavailable-s", "messages-per-command",
+        "decision", "timeline", "latency", "unavailable-s", "messages-per-command",
         "cpu-us-per-command", "bytes-per-command",
     }  # fmt: skip
     by_latency = sorted(found.rows, key=lambda row: row.figures["latency_ms_p50"] or 0.0)

@@ -208,7 +208,7 @@ def search(name, **options):
 
 def test_a_requirement_must_hold_with_every_leader(tmp_path):
     best = search("zookeeper").best_
-    assert best.deployment.protocol.heartbeat_s == 0.1
+    assert best.deployment.protocol.heartbeat_s == ZooKeeper().heartbeat_s
     first, *others = (row.write_latency_ms_p50 for row in best.leaders)
     assert {row.leader_region for row in best.leaders} == {*best.deployment.regions}
     found = search("zookeeper", require=f"write_latency_ms_p50<{(first + max(others)) / 2}")

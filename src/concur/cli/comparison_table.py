@@ -109,7 +109,7 @@ def _tables(console: Console, found: Results, details: bool, spreads: bool = Fal
     if details:
         _regions(console, found)
     else:
-        titled = titled[-1:] if any(row.losses for row in found.rows) else []
+        titled = [table for table in titled if table.title.startswith("Loss of")]
     titled += bill_tables({r.protocol: r for r in found.rows}, found.setting.prices, details)
     for table in titled:
         console.print()
@@ -158,6 +158,8 @@ def _metrics(console: Console, found: Results, spreads: bool = True) -> None:
         return two_lines(METRICS[name].label, cells)
 
     def wanted(name: str) -> bool:
+        if not conditions.is_informative(found, name):
+            return False
         if name in (kinds := ("read_latency_ms_p50", "write_latency_ms_p50")):
             return any(all(row.figures.get(kind) for kind in kinds) for row in rows)
         return name not in ("rejected", "unanswered") or any(r.figures.get(name) for r in rows)

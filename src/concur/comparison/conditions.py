@@ -22,6 +22,22 @@ def load(found: Results) -> str:
     return f"{given.workload.name} from {clients} in a closed loop"
 
 
+def failures(found: Results) -> str:
+    """Return the faults and the losses."""
+    lost = list(dict.fromkeys(loss.region for row in found.rows for loss in row.losses))
+    if not lost:
+        return found.faults
+    losses = f"loss of {lost[0]}" if len(lost) == 1 else f"loss of {len(lost)} sites in turn"
+    return losses if found.faults == "none" else f"{found.faults}; {losses}"
+
+
+def is_informative(found: Results, metric: str) -> bool:
+    """Return False for a downtime of zero from runs without failures, if losses have their own."""
+    if metric != "unavailable_s" or not any(row.losses for row in found.rows):
+        return True
+    return any(row.phases or row.unavailable_s for row in found.rows)
+
+
 def round_trips(network: Network) -> list[str]:
     """Return the range of round trips in the user's own network, which shows a wrong unit."""
     if network.name in PRESETS or not (ms := network.round_trips_ms()):

@@ -52,16 +52,20 @@ def findings(found: Results, details: bool = True) -> list[str]:
     explained = contenders if details else []
     return [
         *violations(found) * details,
+        *summary.memory_only(measured),
         *_stalls(found.rows),
         *_nothing_answered(measured),
         *_failing_regions(measured),
         *_lost_quorums(found.setting.network, measured),
         *_losses(found.setting.network, measured),
         *_saturation(found, measured),
+        *(f"{row.protocol}: {change}" for row in measured for change in row.changed_defaults),
         *unpriced(found),
         *_knees(measured),
         *_ranking(found, ranked, details),
         *(line for rows in weaker for line in _weaker(found, rows)),
+        *(line for row in by_latency(found)[:1] for line in summary.own_clients(row)),
+        *summary.without_probes(measured),
         *_short_gaps(measured) * details,
         *staleness(measured),
         *_machines(found, contenders),
@@ -73,16 +77,35 @@ def findings(found: Results, details: bool = True) -> list[str]:
     ]
 
 
-def opening(found: Results) -> list[str]:
-    """Return five lines on the row with the lowest median latency; none if no row has one."""
+def failures(found: Results) -> list[str]:
+    """Return the findings about protocols that did not serve the load, or did not recover."""
+    measured = [row for row in found.rows if row.valid is not False]
+    fatal = [row for row in measured if not all(loss.survived for loss in row.losses)]
+    return [
+        *_nothing_answered(measured),
+        *_failing_regions(measured),
+        *_lost_quorums(found.setting.network, measured),
+        *_losses(found.setting.network, fatal),
+        *_saturation(found, measured),
+    ]
+
+
+def by_latency(found: Results) -> list[Row]:
+    """Return the rows that compete for the lowest median latency, the best first."""
     name = "latency_ms_p50"
     rows = [row for row in found.rows if row.valid is True and has_rank(row, name)]
     rows = [row for row in rows if not row.baseline or len(found.rows) == 1]
-    if not (groups := rank_groups(rows)):
+    rivals, *_ = rank_groups(rows) or [[]]
+    return sorted(rivals, key=lambda row: (bool(row.saturated_at), _value(row, name)))
+
+
+def opening(found: Results) -> list[str]:
+    """Return five lines on the row with the lowest median latency; none if no row has one."""
+    if not (ranked := by_latency(found)):
         return []
-    best, *rest = sorted(groups[0], key=lambda row: (bool(row.saturated_at), _value(row, name)))
+    best, *rest = ranked
     first = f"{best.protocol} on {summary.placement(best)}"
-    if tied := [row for row in rest if not found.separated(best, row, name)]:
+    if tied := [row for row in rest if not found.separated(best, row, "latency_ms_p50")]:
         first += f"; not clearly ahead of {names(tied)}"
     return [
         f"{'Lowest median latency' if rest else 'Measured'}: {first}.",

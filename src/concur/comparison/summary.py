@@ -2,11 +2,12 @@
 
 import statistics
 from collections import Counter
+from collections.abc import Sequence
 
 from concur._internal.plural import counted, listed
 from concur.comparison.capacity import FULL, HEADROOM_MAX, Bottleneck, tightest
-from concur.comparison.formatting import figure
-from concur.comparison.losses import high, percentile_of, worst_loss
+from concur.comparison.formatting import figure, names
+from concur.comparison.losses import FROM_WORKLOAD, Loss, high, percentile_of, worst_loss
 from concur.comparison.results import Row, values_of
 from concur.comparison.run import shortest_outage_s
 from concur.comparison.setting import Setting
@@ -20,7 +21,7 @@ P99_COMMANDS_MIN = 100
 def placement(row: Row, leader: bool = True) -> str:
     """Return where a row runs, as in "3 replicas in paris (2) and london, with the leader in…"."""
     regions = row.replica_regions
-    text = f"{counted(len(regions), 'replica')} in {_places(regions)}"
+    text = f"{counted(len(regions), 'replica')} in {places(regions)}"
     if row.machines > len(row.server_regions):
         text += f" ({row.machines} machines with its other roles)"
     parts = roles(row)
@@ -35,10 +36,11 @@ def roles(row: Row) -> list[str]:
         (row.witness_regions, "the witness", "the witnesses"),
         (row.read_replica_regions, "an added read replica", "added read replicas"),
     )
-    return [f"{many if at[1:] else one} in {_places(at)}" for at, one, many in kinds if at]
+    return [f"{many if at[1:] else one} in {places(at)}" for at, one, many in kinds if at]
 
 
-def _places(sites: tuple[str, ...]) -> str:
+def places(sites: tuple[str, ...]) -> str:
+    """Return the sites with their counts, as in "paris (2) and london"."""
     return listed([f"{site} ({n})" if n > 1 else site for site, n in Counter(sites).items()])
 
 
@@ -62,16 +64,43 @@ def outage(values: list[float]) -> str:
     return f"typically {usual} s, at most {figure(high(values))} s in {share}% of cases ({trials})"
 
 
+def worst_failure(row: Row) -> tuple[Loss | None, list[float]]:
+    """Return the worst loss, or None if the faults were worse, and its outage in each trial."""
+    worst = worst_loss(row.losses)
+    faults_s = values_of(row.runs, "unavailable_s") if row.phases else []
+    if worst is None or (worst.survived and faults_s and high(faults_s) > (worst.high_s() or 0)):
+        return None, faults_s
+    return worst, worst.outages_s()
+
+
+def failure_sentence(row: Row, option: str) -> str:
+    """Return `failure` as a short sentence, without the spread."""
+    loss, outages_s = worst_failure(row)
+    if loss and loss.survived is False:
+        return f"It does not recover from the loss of {loss.region}."
+    if loss and not loss.survived:
+        return f"The loss of {loss.region} could not be measured."
+    if not outages_s:
+        return f"No failure was simulated; add {option}."
+    if not any(outages_s):
+        return "No simulated failure caused an outage."
+    when = f"After the loss of {loss.region}" if loss else "Under the faults"
+    if loss and len(row.losses) > 1:
+        when += ", its worst failure"
+    usual, most = figure(statistics.median(outages_s)), figure(max(outages_s))
+    trials = counted(len(outages_s), "trial")
+    longest = trials if usual == most else f"up to {most} s in {trials}"
+    return f"{when}, it is down for about {usual} s ({longest})."
+
+
 def failure(row: Row, option: str) -> str:
     """Return the line on the worst failure. `option` is the one that simulates losses."""
-    worst = worst_loss(row.losses)
-    faults_s = values_of(row.runs, "unavailable_s") if row.phases else [0.0]
-    if worst and not worst.survived:
-        text = f"losing {worst.region}, {worst.status}"
-    elif high(faults_s) > ((worst and worst.high_s()) or 0):
-        text = f"under the faults, down {outage(faults_s)}"
-    elif worst and worst.outage_s:
-        text = f"losing {worst.region}, down {outage(worst.outages_s())}"
+    loss, outages_s = worst_failure(row)
+    if loss and not loss.survived:
+        text = f"losing {loss.region}, {loss.status}"
+    elif any(outages_s):
+        text = f"losing {loss.region}" if loss else "under the faults"
+        text += f", down {outage(outages_s)}"
     elif runs := [run for run in row.all_runs if run.phases or run.lost]:
         text = f"no outage of {figure(shortest_outage_s(runs))} s or more"
         text += f" ({counted(len(runs), 'trial')})"
@@ -80,8 +109,39 @@ def failure(row: Row, option: str) -> str:
     return f"Worst failure: {text}."
 
 
+def own_clients(row: Row) -> list[str]:
+    """Return what the workload's clients saw in the worst failure, which the probes do not show."""
+    loss, outages_s = worst_failure(row)
+    seen = loss or row
+    if not outages_s or seen.longest_wait_s is None:
+        return []
+    failed = counted(seen.failed_requests or 0, "failed request")
+    wait = f"a longest wait of {figure(seen.longest_wait_s)} s"
+    return [f"Your clients, in the worst failure of {row.protocol}: {failed}, and {wait}."]
+
+
+def without_probes(rows: Sequence[Row]) -> list[str]:
+    """Return a note if any outage comes from the workload's own requests."""
+    sources = [row.outage_source for row in rows if row.phases]
+    sources += [loss.outage_source for row in rows for loss in row.losses if loss.survived]
+    return [FROM_WORKLOAD] if "workload" in sources else []
+
+
+def memory_only(rows: Sequence[Row]) -> list[str]:
+    """Return a warning about those of `rows` that write nothing to disk."""
+    if not (volatile := [row for row in rows if not row.durable]):
+        return []
+    keeps = "keep" if volatile[1:] else "keeps"
+    return [
+        f"Warning: {names(volatile)} {keeps} data only in memory, and it is lost if a majority "
+        "of the replicas stop together."
+    ]
+
+
 def headroom(row: Row, losses: bool = True) -> str:
     """Return the room for more load and what limits it, also after the worst of the `losses`."""
+    if row.product:
+        return f"unknown, as the costs of {row.product} have not been measured"
     if row.bottleneck is None:
         return "not measured"
     text = _room(row.bottleneck, row.throughput)

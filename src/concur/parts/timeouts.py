@@ -76,7 +76,8 @@ def _election(protocol: Protocol) -> Change:
     default = type(protocol)()
     old_s, new_s = default.get_params()[ELECTION][0], protocol.get_params()[ELECTION][0]
     before_s, stall_s = longest_stall_s(default), longest_stall_s(protocol)
-    price = f"the longest stall that causes no election goes from {before_s:g} to {stall_s:g} s"
+    event = "election" if protocol.tags.leader else "failover"
+    price = f"the longest stall that causes no {event} goes from {before_s:g} to {stall_s:g} s"
     if new_s > old_s:
         price = f"slower failover; {price}"
     name = protocol.setting_names[ELECTION] if isinstance(protocol, Profile) else ELECTION

@@ -44,3 +44,9 @@ def changed_defaults(one: Deployment, given: Setting) -> tuple[Change, ...]:
             if name == ELECTION and HEARTBEAT not in one.tuned:
                 reasons[name] += ", and your heartbeat"
     return changes(one.protocol, reasons)
+
+
+def changed_sentences(one: Deployment, given: Setting) -> list[str]:
+    """Return a paragraph for each changed timeout, and for a product's other changes."""
+    others = one.protocol.other_changes() if isinstance(one.protocol, Profile) else ()
+    return [f"Changed: {change}" for change in (*changed_defaults(one, given), *others)]

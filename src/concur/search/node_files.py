@@ -17,6 +17,7 @@ from concur.parts.membership import leader_candidates
 from concur.parts.profile import Member, Profile
 from concur.protocols.chain_replication import ChainReplication
 from concur.runtime.addresses import server_hosts
+from concur.search.defaults import changed_sentences
 from concur.search.gateway import check_gateway, gateway_api, has_gateway
 from concur.search.recommendation import client_paths
 from concur.search.results import SearchResult, Trial
@@ -64,8 +65,9 @@ def write_deployment(
     `behind` is its measurement through the gateway, for the header.
     """
     protocol, roles = best.protocol, best.protocol.roles()
+    remarks = _remarks(best, setting)
     if isinstance(protocol, Profile):
-        return _write_product(protocol, server_regions(best, setting), directory)
+        return _write_product(protocol, server_regions(best, setting), directory, remarks)
     runs_on_tcp(protocol)
     check_directory(directory)
     config = Config.of(roles, len(best.regions), 0, len(setting.read_replicas))
@@ -113,7 +115,7 @@ def write_deployment(
         start = shell_command("concur", "serve", "--config", Path(f"{node}.toml"))
         header = toml_comment(
             f"Node {node}, to run in {region_of[node]}. Written by concur search.", "", *STEPS,
-            f"3. Run {start}, with --init the first time only.", *notes,
+            f"3. Run {start}, with --init the first time only.", *notes, *remarks,
         )  # fmt: skip
         security = {"certificate": f"{node}.pem", "key": f"{node}.key", "authority": "ca.pem"}
         footer = toml_comment(*toml_text({"security": security}).splitlines())
@@ -122,12 +124,23 @@ def write_deployment(
     return [directory / f"{node}.toml" for node in nodes]
 
 
+def _remarks(best: Deployment, setting: Setting) -> list[str]:
+    """Return the lines of a header that explain the changed defaults."""
+    protocol = best.protocol
+    texts = changed_sentences(best, setting)
+    if not protocol.tags.durable:
+        texts.append(f"Warning: {protocol.label} keeps data only in memory.")
+    return [line for text in texts for line in ("", *textwrap.wrap(text, 98))]
+
+
 def server_regions(best: Deployment, setting: Setting) -> dict[str, str]:
     """Return the region of each server of a profile."""
     return {f"r{at}": region for at, region in enumerate(best.regions + setting.read_replicas, 1)}
 
 
-def _write_product(profile: Profile, regions: dict[str, str], directory: Path) -> list[Path]:
+def _write_product(
+    profile: Profile, regions: dict[str, str], directory: Path, remarks: list[str]
+) -> list[Path]:
     """Write a product's own configuration for each server. Raises BadInput."""
     check_directory(directory)
     members = {
@@ -143,7 +156,7 @@ def _write_product(profile: Profile, regions: dict[str, str], directory: Path) -
         header = toml_comment(
             f"Server {node} of {profile.product}, to run in {regions[node]}.", "",
             STEPS[0].replace("hosts in [nodes]", "example hosts"), *steps, "",
-            *textwrap.wrap(profile.client_advice(), 98),
+            *textwrap.wrap(profile.client_advice(), 98), *remarks,
         )  # fmt: skip
         text = profile.configuration(node, members, f"{node}-storage")
         directory.mkdir(parents=True, exist_ok=True)

@@ -10,11 +10,13 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from concur.comparison.phases import LATENCIES
+from concur.search.evaluator import Evaluator
 from concur.search.evidence import Evidence
 from concur.search.finalists import tested_with_noise
 from concur.search.results import Effort, Trial, ranking
 from concur.search.space import Deployment
 from concur.search.strategies import Screening
+from concur.search.timeouts import shorten
 
 BATCH = 2
 SHORT_RUNS = 4
@@ -37,12 +39,17 @@ def provisional(screening: Screening) -> Trial | None:
     valid.sort(key=lambda trial: trial.deployment.estimated_miss > 0)
     for screened in valid[:ATTEMPTS]:
         for index in tested_with_noise(screening, [screened]):
-            (trial,) = evaluator.evaluate([index], fresh, "provisional answer")
-            if trial.acceptable:
-                trial = Evidence(evaluator, index).probe(fresh, 1)
+            trial = _measure(evaluator, index, fresh)
+            while shorten(evaluator, index, screening.full.seeds[0]):
+                trial = _measure(evaluator, index, fresh)
             if trial.acceptable:
                 return trial
     return None
+
+
+def _measure(evaluator: Evaluator, index: int, fresh: Effort) -> Trial:
+    (trial,) = evaluator.evaluate([index], fresh, "provisional answer")
+    return Evidence(evaluator, index).probe(fresh, 1) if trial.acceptable else trial
 
 
 def _run_briefly(screening: Screening) -> None:

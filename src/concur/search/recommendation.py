@@ -21,12 +21,13 @@ from concur.node import Config
 from concur.parts.membership import leader_candidates
 from concur.parts.profile import Profile
 from concur.protocols.chain_replication import ChainReplication
+from concur.search.defaults import changed_sentences
 from concur.search.failures import NOISE
 from concur.search.gateway import gateway_api, has_gateway
 from concur.search.leaders import leader_table
-from concur.search.objective import BY_REGION, DOWNTIMES, shown, value_of
+from concur.search.objective import BY_REGION, DOWNTIMES, SCORE, shown, value_of
 from concur.search.reproduction import parameter_text, specification
-from concur.search.results import SURVIVE, SearchResult, Trial, latency_by_region
+from concur.search.results import SURVIVE, SearchResult, Trial, latency_by_region, tie_reason
 from concur.search.space import overloaded_servers, undeployable
 
 VIOLATIONS_MAX = 3
@@ -34,6 +35,7 @@ VIOLATIONS_MAX = 3
 COMMANDS_MIN = 100
 STEADY, CLEAR_MISS = ("p50", "throughput", "_per_command", "_per_cpu_s"), 0.2
 """One short run can show that a metric with such a name misses its bound by this share."""
+WIDER = "To search wider, raise --placements, or allow more --replicas, regions or protocols."
 MORE = "--details adds the latency by region, each loss, and a command that reproduces them."
 
 
@@ -44,6 +46,8 @@ def recommendation(found: SearchResult, details: bool = True) -> list[str]:
     if best is None:
         return [*lines, *nothing_found(found), plain.assumed(found.setting), "", *conditions]
     lines += [*opening(found, best), "", *verdicts(found, best), *product(best)]
+    if len(best.leaders) > 1:
+        lines += _aligned(list(leader_table(best)))
     more = [*summary(found, best), *failures(found, best)]
     if details:
         latency = _aligned(_latency_table(best, found.gateway))
@@ -53,16 +57,37 @@ def recommendation(found: SearchResult, details: bool = True) -> list[str]:
     return [*lines, *rivals(found, best), "", *conditions, MORE]
 
 
+def verb(found: SearchResult) -> str:
+    """Return the first words of a recommendation, which say how sure it is."""
+    if found.provisional:
+        return "Provisional:"
+    if not found.complete:
+        return "Best so far:"
+    unsure = {name for name, verdict in found.verdicts.items() if verdict != "met"}
+    return "Not confirmed:" if unsure - {SURVIVE} else "Run"
+
+
+def answer(found: SearchResult, best: Trial) -> str:
+    """Return the recommendation in two sentences."""
+    goal = found.objective
+    value = f"its {in_words(goal.metric)} is {shown(goal.metric, goal.value(best.row))}"
+    failure = plain.failure_sentence(best.row, "--survive")
+    if (verdict := found.verdicts.get(SURVIVE, "met")) != "met":
+        failure = f"Its recovery from a loss is {verdict}."
+    return f"{verb(found)} {name(best)}; {value}. {failure}"
+
+
 def opening(found: SearchResult, best: Trial) -> list[str]:
     """Return five lines: what to run where, latency, the worst failure, headroom, assumptions."""
     unsure = {name for name, verdict in found.verdicts.items() if verdict != "met"}
-    verb = (
-        "Best so far:" if not found.complete else "Not confirmed:" if unsure - {SURVIVE} else "Run"
-    )
     failure, assumed = plain.failure(best.row, "--survive"), []
     if SURVIVE in unsure:
         failure = f"Worst failure: {found.verdicts[SURVIVE]}."
-    if found.server is None and found.default_costs and not undeployable(best.deployment.protocol):
+    if found.provisional and not best.row.product:
+        room = "Headroom: not measured in a quick search."
+    elif (
+        found.server is None and found.default_costs and not undeployable(best.deployment.protocol)
+    ):
         room = "Headroom on Concur's server: not measured, as the search ended early."
     elif found.server is None:
         room = f"Headroom: {plain.headroom(best.row, losses=SURVIVE not in unsure)}."
@@ -72,21 +97,37 @@ def opening(found: SearchResult, best: Trial) -> list[str]:
     if best.deployment.protocol.get_params().get("reads") == "lease":
         assumed.append("bounded clock drift")
     return [
-        f"{verb} {name(best)}.", plain.latency(best.row), failure, room,
+        f"{verb(found)} {name(best)}.", plain.latency(best.row), failure, room,
         plain.assumed(found.setting, *assumed), *cost_line(best.row, found.setting.prices),
+        *plain.memory_only([best.row]),
     ]  # fmt: skip
 
 
 def verdicts(found: SearchResult, best: Trial) -> Iterator[str]:
-    """Yield the settings, the verdict on each requirement, and what Concur's server would miss."""
-    goal, server = found.objective, found.server
-    if best.deployment.parameters:
-        yield f"  Settings: {shell_command(specification(best))}"
+    """Yield the settings, the objective's value, and the verdicts on the requirements."""
+    goal = found.objective
+    yield from settings(found, best)
     if goal.metric not in ("latency_ms_p50", "latency_ms_p99"):
         yield f"Objective: {_with_range(best, goal.metric)}."
     if best.row.read_replica_regions and best.row.guarantee != "linearizable":
         yield f"Local reads are not linearizable: they guarantee {best.row.guarantee} consistency."
         yield from staleness([best.row])
+    yield from requirements(found, best)
+    yield from plain.own_clients(best.row)
+    yield from plain.without_probes([best.row])
+
+
+def settings(found: SearchResult, best: Trial) -> Iterator[str]:
+    """Yield the parameters, and the reason for each changed timeout with its price."""
+    one = best.deployment
+    if one.parameters:
+        yield f"  Settings: {shell_command(specification(best))}"
+    yield from changed_sentences(one, found.setting)
+
+
+def requirements(found: SearchResult, best: Trial) -> Iterator[str]:
+    """Yield the verdict on each requirement, and what Concur's server would miss."""
+    goal, server = found.objective, found.server
     for one in goal.requirements:
         verdict, _, why = found.verdicts[str(one)].partition(": ")
         yield f"{verdict.capitalize()}: {one.judged(best.row)}{f', but {why}' if why else ''}."
@@ -105,7 +146,7 @@ def verdicts(found: SearchResult, best: Trial) -> Iterator[str]:
 
 
 def product(best: Trial) -> Iterator[str]:
-    """Yield what a profile's figures assume, and its latency with each leader."""
+    """Yield what a profile's figures assume."""
     if isinstance(profile := best.deployment.protocol, Profile):
         yield profile.client_advice()
         if len(best.leaders) > 1:
@@ -114,11 +155,16 @@ def product(best: Trial) -> Iterator[str]:
                 f"{best.row.leader_region}; requirements were judged with each, and every loss "
                 "included the leader."
             )
-            yield from _aligned(list(leader_table(best)))
 
 
 def name(trial: Trial, other: Trial | None = None) -> str:
     """Return a candidate's protocol and placement, and the parameters that differ from `other`."""
+    unpinned = isinstance(trial.deployment.protocol, Profile)
+    return f"{variant(trial, other)} on {plain.placement(trial.row, leader=not unpinned)}"
+
+
+def variant(trial: Trial, other: Trial | None) -> str:
+    """Return `name` without the placement."""
     text = trial.row.protocol
     if other is not None and other.row.protocol == text:
         theirs = other.deployment.protocol.get_params()
@@ -128,8 +174,7 @@ def name(trial: Trial, other: Trial | None = None) -> str:
         theirs |= {k: v for k, v in own if k in OPTIONS}  # the placement names the roles
         changed = ", ".join(f"{k}={parameter_text(v)}" for k, v in own if v != theirs.get(k))
         text += f" ({changed})" if changed else ""
-    unpinned = isinstance(trial.deployment.protocol, Profile)
-    return f"{text} on {plain.placement(trial.row, leader=not unpinned)}"
+    return text
 
 
 def summary(found: SearchResult, best: Trial) -> Iterator[str]:
@@ -178,7 +223,7 @@ def summary(found: SearchResult, best: Trial) -> Iterator[str]:
     parameters = protocol.get_params()
     if parameters.get("reads") == "lease" and (drift := parameters.get("clock_drift_ppm_max")):
         yield f"Its leases assume that no clock drifts by more than {drift} parts per million."
-    if why := undeployable(protocol):
+    if (why := undeployable(protocol)) and why != "is not durable":  # the opening says so
         yield f"Note that {protocol.label} {why}."
     if protocol.serves is not None:
         machine = found.setting.machine.name
@@ -224,7 +269,7 @@ def client_paths(protocol: Protocol, given: Setting, gateway: Trial | None) -> I
         yield f"{subject} the Python client; a Redis gateway could not serve this workload."
 
 
-def _plain(metric: str) -> str:
+def in_words(metric: str) -> str:
     """Return a metric's name in words, such as "read latency p99"."""
     return (
         re.sub(r"_(ms|us)(?=_)|_per_month", "", metric)
@@ -235,7 +280,7 @@ def _plain(metric: str) -> str:
 
 def _with_range(trial: Trial, metric: str) -> str:
     value = value_of(trial.row, metric)
-    text = f"{_plain(metric)} {shown(metric, value)}"
+    text = f"{in_words(metric)} {shown(metric, value)}"
     if metric in DOWNTIMES:
         return f"{text} (a high percentile of the worst failure)"
     low, high = map(figure, trial.row.spread.get(metric, (0.0, 0.0)))
@@ -307,7 +352,11 @@ def failures(found: SearchResult, best: Trial) -> Iterator[str]:
     if (timeout_s := best.deployment.rejected_timeout_s) is not None:
         yield f"An election timeout of {timeout_s:g} s was rejected: this noise caused an election."
     runs = [run for loss in best.row.losses for run in loss.runs]
-    if runs and min(run.metrics["commands"] for run in runs) < COMMANDS_MIN:
+    if (
+        runs
+        and plain.without_probes([best.row])
+        and min(run.metrics["commands"] for run in runs) < COMMANDS_MIN
+    ):
         yield f"Warning: with under {COMMANDS_MIN} commands in a run, an outage may go unnoticed."
 
 
@@ -328,6 +377,9 @@ def reproduction(found: SearchResult) -> Iterator[str]:
 def rivals(found: SearchResult, best: Trial) -> Iterator[str]:
     """Yield the runner-up, and the best of another protocol, each with its difference."""
     others = [t for t in found.trials[1:] if t.acceptable and t.order[:4] == best.order[:4]]
+    if found.provisional:
+        yield "Search without --quick to confirm this answer, and to get a runner-up."
+        return
     if not others:
         yield "No runner-up was measured as thoroughly and met the requirements."
         return
@@ -341,34 +393,37 @@ def rivals(found: SearchResult, best: Trial) -> Iterator[str]:
 
 def _difference(found: SearchResult, other: Trial, best: Trial) -> str:
     metric = found.objective.metric
-    gap, text = other.loss - best.loss, f"Its {_plain(metric)} is {shown(metric, abs(other.loss))}"
+    gap = other.loss - best.loss
+    text = f"Its {in_words(metric)} is {shown(metric, found.objective.value(other.row))}"
+    if other.disturbed == best.disturbed and (why := tie_reason(best, other)):
+        return f"{text}, which is a tie, but {why}."
     if not gap:
         return f"{text} too."
     share = f" ({abs(gap / best.loss):.1%})" if abs(gap) < abs(best.loss) else ""
     text += f", {shown(metric, abs(gap))}{share} {'worse' if gap > 0 else 'better'}"
-    exact = metric == "machines" or (metric in DOWNTIMES and best.row.losses)
+    exact = metric in ("machines", SCORE) or (metric in DOWNTIMES and best.row.losses)
     if not exact and not separated(best.row, other.row, metric):
         text += ", which is too close to rank" if best.row.spread else ", on one seed"
         if other.row.machines < best.row.machines and not other.disturbed:
             return f"{text}, and it needs fewer machines."
     if other.disturbed and not best.disturbed:
         return f"{text}, and a pause replaces its leader."
-    return text + (
-        ", and it needs more machines."
-        if gap < 0 and other.row.machines > best.row.machines
-        else "."
-    )
+    return f"{text}."
 
 
 def nothing_found(found: SearchResult) -> Iterator[str]:
     """Yield why there is no recommendation."""
     missing = [trial for trial in found.trials if trial.row.valid is True and trial.misses]
     undecided = [trial for trial in found.trials if trial.row.valid == "unknown"]
-    if missing:
-        verdict = "meets the requirements" if found.complete else "has met the requirements so far"
-        yield f"No candidate {verdict}. The nearest is {name(missing[0])}: {missing[0].reason}."
+    nearest = f" The nearest is {name(missing[0])}: {missing[0].reason}." if missing else ""
+    if found.impossible:
+        yield f"No candidate meets the requirements, and none exists: {found.impossible}.{nearest}"
+    elif missing:
+        when = " in a quick search" if found.provisional else " so far" * (not found.complete)
+        yield f"None found{when} that meets the requirements.{nearest}"
         if untested := sum(trial.acceptable and trial.noise is None for trial in found.trials):
             yield f"{counted(untested, 'lower-ranked candidate')} ran only without losses."
+        yield "One may still exist. " + ("Search without --quick." if found.provisional else WIDER)
     elif undecided:
         yield f"No history could be checked ({undecided[0].reason}). Raise --check-s-max."
     elif not found.trials:

@@ -11,7 +11,7 @@ from concur.comparison.formatting import figure
 from concur.comparison.report import markup
 from concur.comparison.report.charts import for_notebook
 from concur.comparison.report.markup import bullets, cell, element, section, span, table_section
-from concur.comparison.summary import placement
+from concur.comparison.summary import memory_only, placement
 from concur.diagrams.canvas import (
     WIDE_IN,
     Chart,
@@ -20,7 +20,9 @@ from concur.diagrams.canvas import (
     short,
 )
 from concur.errors import BadInput
+from concur.search import decision
 from concur.search import recommendation as words
+from concur.search.leaders import leader_table
 from concur.search.objective import DOWNTIMES, shown, value_of
 from concur.search.placement_map import CAPTION, placement_map
 from concur.search.results import SearchResult, Trial
@@ -46,16 +48,12 @@ def html(found: SearchResult, *, command: str = "") -> str:
         "faults": found.faults,
     }
     title = f"What to run on {given.network.label}"
-    lines = list(words.violations(found))
-    if best is None:
-        lines += words.nothing_found(found)
-    else:
-        lines += [*words.opening(found, best), *words.verdicts(found, best)]
-        more = [*words.summary(found, best), *words.failures(found, best)]
-        lines += [line for line in more if line.startswith("Warning")]
-        more += [*words.rivals(found, best), *words.reproduction(found)]
-    kind = "verdict" if best and not found.violations else "verdict bad"
-    parts = [element("section", bullets(lines), kind, aria_label="Recommendation")]
+    parts = [_decision(found)]
+    if best is not None:
+        lines = [*words.opening(found, best), *words.verdicts(found, best)]
+        lines += [*words.product(best), *words.summary(found, best), *words.failures(found, best)]
+        lines += [*words.rivals(found, best), *words.reproduction(found)]
+        parts.append(section("Details", bullets(lines)))
     if best is not None and len(given.network.regions) > 1:
         chart = markup.drawing(placement_map(given.network, best.row), CAPTION)
         parts.append(section("Placement", element("figure", chart, "full")))
@@ -71,7 +69,9 @@ def html(found: SearchResult, *, command: str = "") -> str:
         chart = element("figure", markup.drawing(pareto(found), caption), "full")
         parts.append(_trials("Pareto front", chart, found, found.pareto))
     if best is not None:
-        parts.append(section("Details", bullets(line for line in more if line not in lines)))
+        if len(best.leaders) > 1:
+            headings, *led = map(list, leader_table(best))
+            parts.append(table_section(Table("Latency with each leader", "", headings, led)))
         rows = [list(cells) for cells in words.latency_cells(best)]
         latency = Table("Expected latency", "", ["clients in", "p50 ms", "p99 ms"], rows)
         parts.append(table_section(latency, texts=range(3), sortable=True))
@@ -82,7 +82,21 @@ def html(found: SearchResult, *, command: str = "") -> str:
     parts.append(_trials("Candidates", bullets([cut]), found, found.trials[:ROWS_MAX]))
     skipped = [f"Left out: {name} {why}." for name, why in found.skipped.items()]
     parts.append(section("Conditions", bullets([words.effort(found), *found.notes, *skipped])))
-    return markup.document(title, markup.header("PROTOCOL SEARCH", title, facts), parts, command)
+    return markup.document(title, markup.header(title, facts), parts, command)
+
+
+def _decision(found: SearchResult) -> str:
+    best, alerts, chart = found.best, list(words.violations(found)), decision.drawing(found)
+    if best is None:
+        answer, *more = words.nothing_found(found)
+        return markup.decision(answer, "bad", alerts, chart, more)
+    is_sure = words.verb(found) == "Run" and set(found.verdicts.values()) <= {"met"}
+    kind = "bad" if alerts else "good" if is_sure else "unknown"
+    alerts += memory_only([best.row])
+    more = [*words.requirements(found, best), *words.settings(found, best)]
+    remarks = *words.summary(found, best), *words.failures(found, best)
+    more += [line for line in remarks if line.startswith("Warning")]
+    return markup.decision(words.answer(found, best), kind, alerts, chart, more)
 
 
 def pareto_figure(found: SearchResult, ax: "Axes | None") -> "Figure":

@@ -10,6 +10,8 @@ import msgspec
 import concur
 from concur.comparison.results import DIFFERENCE_MIN, ROW_METRICS, Row
 from concur.comparison.setting import Setting
+from concur.parts.timeouts import longest_stall_s
+from concur.search.defaults import changed_defaults
 from concur.search.failures import Noise
 from concur.search.objective import BY_REGION, NAMES, SCORE, Miss, Objective, measured, value_of
 from concur.search.space import Deployment
@@ -150,6 +152,7 @@ class Trial(msgspec.Struct, frozen=True):
             },
             "noise": self.noise and self.noise.as_json(),
             "guarantee": row.guarantee,
+            "durable": row.durable,
             "status": self.status,
             "reason": self.reason,
             "seconds": self.effort.seconds,
@@ -204,6 +207,17 @@ def _most_resilient(trials: list[Trial]) -> list[Trial]:
     return [trial for trial in trials if trial.survives == most]
 
 
+def _mildest(trials: list[Trial]) -> list[Trial]:
+    """Return the trials whose timeouts were shortened the least to meet a requirement."""
+
+    def stall_s(trial: Trial) -> float:
+        one = trial.deployment
+        return (longest_stall_s(one.protocol) or 0.0) if one.shortened_for else math.inf
+
+    longest_s = max(map(stall_s, trials))
+    return [trial for trial in trials if stall_s(trial) == longest_s]
+
+
 def _lowest(metric: str, trials: list[Trial]) -> list[Trial]:
     """Return the trials whose `metric` is too close to the lowest to rank; all if it is unknown."""
     values = [value_of(trial.row, metric) or math.inf for trial in trials]
@@ -213,6 +227,7 @@ def _lowest(metric: str, trials: list[Trial]) -> list[Trial]:
 
 TIE_BREAKS: dict[str, Filter] = {
     "it survives fewer failures": _most_resilient,
+    "it needs shorter timeouts": _mildest,
     "its writes are slower": partial(_lowest, "write_latency_ms_p50"),
     "it costs more": partial(_lowest, COST),
     "it needs more machines": partial(_lowest, "machines"),
@@ -351,8 +366,10 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
         "python" or "gateway". With `--rehearse`, the command adds `rehearsal`.
         """
         given, best = self.setting, self.best
+        changes = changed_defaults(best.deployment, given) if best else ()
         return {
             "best": best and best.as_json(),
+            "changed_defaults": msgspec.to_builtins(list(changes)),
             "command": self.command,
             "client_path": "python" if given.costs.gateway is None else "gateway",
             "gateway": self.gateway and self.gateway.as_json(),

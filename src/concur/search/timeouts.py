@@ -52,7 +52,7 @@ def _steps(evaluator: Evaluator, trial: Trial) -> list[Deployment]:
     if goal.metric in DOWNTIMES:
         reason = f"to minimize {goal.metric}"
     elif missed:
-        reason = f"as longer timeouts fail {listed([str(bound) for bound in missed])}"
+        reason = f"as the defaults fail {listed([str(bound) for bound in missed])}"
     else:
         return []
     outage_s = min((b.bound for b in missed if b.metric in DOWNTIMES), default=math.inf)

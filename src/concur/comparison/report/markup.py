@@ -1,6 +1,6 @@
 """The HTML elements of reports. Each function escapes text, and takes a `body` as markup."""
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping, Sequence
 from html import escape
 from importlib.resources import files
 from typing import Any
@@ -38,7 +38,20 @@ def bullets(lines: Iterable[str]) -> str:
 
 
 def section(title: str, *body: str) -> str:
-    return element("section", f"<h2>{escape(title)}</h2>{''.join(body)}", aria_label=title)
+    """Return a section that is folded until its heading is pressed."""
+    heading = element("summary", element("h2", escape(title)))
+    return element("section", element("details", heading + "".join(body)), aria_label=title)
+
+
+def decision(answer: str, kind: str, alerts: Sequence[str], chart: str, more: Sequence[str]) -> str:
+    """Return the part that is never folded. `chart` is a `drawing`, and `more` goes below it.
+
+    `kind` is "good", "bad" or "unknown".
+    """
+    top = element("p", escape(answer), "answer") + (bullets(alerts) if alerts else "")
+    body = element("div", top, f"verdict {kind}") + (chart and element("figure", chart, "full"))
+    below = bullets(more) if more else ""
+    return element("section", body + below, "decision", aria_label="Decision")
 
 
 def drawing(chart: Chart, caption: str) -> str:
@@ -77,11 +90,10 @@ def table_section(table: Table, before: str = "", after: str = "", **layout: Any
     return section(table.title, before, wide, after)
 
 
-def header(kicker: str, title: str, facts: Mapping[str, str], notes: Iterable[str] = ()) -> str:
+def header(title: str, facts: Mapping[str, str]) -> str:
     terms = (f"<div><dt>{escape(k)}</dt><dd>{escape(v)}</dd></div>" for k, v in facts.items())
-    top = element("p", kicker, "kicker") + element("h1", escape(title))
     listed = element("dl", "".join(terms), "facts")
-    return element("header", top + listed + "".join(map(note, notes)))
+    return element("header", element("h1", escape(title)) + listed)
 
 
 def document(title: str, head: str, sections: list[str], command: str) -> str:

@@ -7,15 +7,15 @@ or wall time, so equal comparisons give identical files.
 from html import escape
 from pathlib import Path
 
-import concur
 from concur._internal.drawing.layout import letters
 from concur._internal.drawing.palette import DASHES, Look
 from concur._internal.output import write_whole
 from concur._internal.plural import listed
-from concur.comparison import conditions
+from concur.comparison import conditions, summary
 from concur.comparison.bills import bill_tables
 from concur.comparison.failure_tables import Table, failure_tables, guarantee_tables
 from concur.comparison.findings import (
+    failures,
     favours_near_clients,
     findings,
     has_rank,
@@ -24,7 +24,7 @@ from concur.comparison.findings import (
     violations,
 )
 from concur.comparison.formatting import capitalised, figure, names, numbered, spread, violation
-from concur.comparison.report import charts, markup
+from concur.comparison.report import charts, decision, markup
 from concur.comparison.report.markup import cell, element, span, table_section
 from concur.comparison.results import Results, Row, rank_groups
 from concur.diagrams.canvas import Chart, require_matplotlib
@@ -63,7 +63,8 @@ def html(found: Results, *, command: str = "") -> str:
     """Return the report that `write_report` writes. Needs matplotlib."""
     found, legend = numbered(found)
     parts = [
-        _verdict(found),
+        _decision(found),
+        _findings(found),
         _table(found, legend),
         *map(table_section, guarantee_tables(found)),
         _regions(found),
@@ -94,19 +95,23 @@ def _header(found: Results) -> str:
         "network": given.network.label,
         "workload": conditions.load(found),
         "machine": given.machine.name,
-        "faults": found.faults,
+        "faults": conditions.failures(found),
         "measured": conditions.measured(found),
         **({"seeds": several} if seeds[1:] else {"seed": str(seeds[0])}),
-        "concur": concur.__version__,
     }
-    kicker = "CONSENSUS PROTOCOLS, SIDE BY SIDE"
-    return markup.header(kicker, _title(found), facts, conditions.placements(found))
+    return markup.header(_title(found), facts)
 
 
-def _verdict(found: Results) -> str:
-    kind = {True: "verdict", False: "verdict bad", "unknown": "verdict unknown"}[found.valid]
-    lines = dict.fromkeys((*violations(found), *opening(found), *findings(found)))
-    return element("section", markup.bullets(lines), kind, aria_label="Findings")
+def _decision(found: Results) -> str:
+    kind = {True: "good", False: "bad", "unknown": "unknown"}[found.valid]
+    alerts = [*violations(found), *summary.memory_only(charts.drawable(found))]
+    chart = decision.drawing(found)
+    return markup.decision(decision.answer(found), kind, alerts, chart, failures(found))
+
+
+def _findings(found: Results) -> str:
+    lines = dict.fromkeys((*opening(found), *findings(found)))
+    return markup.section("Findings", markup.bullets(lines))
 
 
 # --- the table ------------------------------------------------------------------------------------
@@ -114,8 +119,9 @@ def _verdict(found: Results) -> str:
 
 def _table(found: Results, legend: dict[str, str]) -> str:
     look = charts.appearance(found)
-    headings = ["Protocol", "consistency", *(label for _, label in COLUMNS)]
-    best = {name: _best(found, name) for name, _ in COLUMNS}
+    columns = {name: label for name, label in COLUMNS if conditions.is_informative(found, name)}
+    headings = ["Protocol", "consistency", *columns.values()]
+    best = {name: _best(found, name) for name in columns}
     most = {name: max(row.figures.get(name) or 0.0 for row in found.rows) for name in best}
     lines = [_row(r, look[r.protocol], best, most, legend.get(r.protocol)) for r in found.rows]
     advice = "Click a heading to sort. Bars are scaled per column."
@@ -135,7 +141,7 @@ def _row(
     row: Row, look: Look, best: dict[str, str], most: dict[str, float], legend: str | None
 ) -> list[str]:
     cells = [cell(_mark(row), "text", data_value=row.consistency)]
-    for name, _ in COLUMNS:
+    for name in best:
         value, hint = row.figures.get(name), None
         text = span(figure(value), "best" if best[name] == row.protocol else None)
         if name in row.spread:
@@ -251,7 +257,8 @@ def _charts(found: Results) -> str:
         else:
             parts.append(_drawn(charts.latencies(found), CURVES + near))
         for name, title, caption, unit in BARS:
-            parts.append(_drawn(charts.bars(found, name, title, unit), caption, full=False))
+            if conditions.is_informative(found, name):
+                parts.append(_drawn(charts.bars(found, name, title, unit), caption, full=False))
     return markup.section("Charts", absent, element("div", "\n".join(parts), "charts"))
 
 
@@ -318,6 +325,7 @@ def _conditions(found: Results) -> str:
     given = found.setting
     lines = [
         f"{capitalised(given.network.describe().splitlines()[0])}.",
+        *conditions.placements(found),
         f"Workload {given.workload.describe()}.",
         *given.workload.notes(),
         *found.notes,

@@ -21,3 +21,8 @@ document.querySelectorAll("table.sortable thead button").forEach(function (butto
     rows.forEach(function (row) { body.appendChild(row); });
   });
 });
+
+// Paper cannot be unfolded.
+window.addEventListener("beforeprint", function () {
+  document.querySelectorAll("details").forEach(function (fold) { fold.open = true; });
+});
