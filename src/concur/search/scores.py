@@ -20,7 +20,7 @@ TIE = 0.01
 STANDARD_ERRORS = 2.0
 """How far chance is assumed to move the rank of a percentile."""
 DIGITS = 6
-MISS_MIN = 10**-DIGITS
+MISS_MIN = 1e-6
 """The miss of a value that equals a strict bound."""
 
 
@@ -201,5 +201,5 @@ def _value_and_mean_ms(
 def _miss(bound: Requirement, value: float) -> float:
     if COMPARISONS[bound.comparison](value, bound.bound):
         return 0.0
-    share: float = abs(value - bound.bound) / (abs(bound.bound) or 1.0)
+    share = abs(value - bound.bound) / (abs(bound.bound) or 1.0)
     return max(round(share, DIGITS), MISS_MIN)
