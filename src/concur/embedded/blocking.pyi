@@ -568,6 +568,8 @@ def embed(
     start_timeout_s: float | None = 60.0,
     wait: bool = True,
     linger_s: float = 10.0,
+    setup: Callable[[], object] | None = None,
+    accept_edits: bool = False,
 ) -> BlockingEmbeddedNode:
     """Make this program a member of a cluster, and return its node."""
 

@@ -85,20 +85,33 @@ class Operations:
         await self._server.changes.remove(name)
 
 
-async def main(channel: int, parent: int) -> int:
-    """Run the server until it stops, tell the parent why, and return the exit status."""
-    reader, writer = await asyncio.open_unix_connection(sock=socket.socket(fileno=channel))
-    launch = await control.receive(reader)
-    if not isinstance(launch, control.Launch):
+def main(descriptor: int, parent: int) -> int:
+    """Run the replica until it stops, tell the parent why, and return the exit status."""
+    channel = socket.socket(fileno=descriptor)
+    if (launch := control.receive_launch(channel)) is None:
         return EXIT_FAILED
     log_to_stderr(launch.config.node, logging.INFO)
     raise_files_max()
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, a worker leaves no exit status
-    watch = (asyncio.get_running_loop(), parent, channel)
+    try:  # before the event loop runs: the user's code may start one, or refuse to run in one
+        machine = Embedded(load_classes(launch.classes))
+    except Exception as error:
+        log.exception("stopped: %s", error)
+        control.send_now(descriptor, stopped_by(error))
+        return EXIT_FAILED
+    machine.executor.accepts_edits = launch.accept_edits
+    return run_loop(lambda: run_server(launch.config, machine, channel, parent))
+
+
+async def run_server(
+    config: NodeConfig, machine: Embedded, channel: socket.socket, parent: int
+) -> int:
+    watch = (asyncio.get_running_loop(), parent, channel.fileno())
+    reader, writer = await asyncio.open_unix_connection(sock=channel)
     error: BaseException | None
     try:
-        move_into_storage(Path(launch.config.base), launch.config.path(launch.config.directory))
-        server = Server(launch.config, machine=Embedded(load_classes(launch.classes)))
+        move_into_storage(Path(config.base), config.path(config.directory))
+        server = Server(config, machine=machine)
         note_program_state()
         threading.Thread(target=watch_over, args=watch, daemon=True).start()
         tasks = [
@@ -113,12 +126,16 @@ async def main(channel: int, parent: int) -> int:
         log.error("stopped: %s", raised, exc_info=not isinstance(raised, ConcurError))
         error = raised
     assert error is not None
+    control.send(writer, stopped_by(error))
+    await writer.drain()
+    return EXIT_FAILED
+
+
+def stopped_by(error: BaseException) -> control.Stopped:
     if isinstance(error, MissingCode):
         error = CodeMismatch(str(error))
     restart = not isinstance(error, CodeMismatch | WrongCluster)
-    control.send(writer, control.Stopped(control.Failure.of(error), restart))
-    await writer.drain()
-    return EXIT_FAILED
+    return control.Stopped(control.Failure.of(error), restart)
 
 
 async def report_progress(server: Server, writer: asyncio.StreamWriter) -> None:
@@ -212,4 +229,4 @@ def watch_over(loop: asyncio.AbstractEventLoop, parent: int, channel: int) -> No
 
 
 if __name__ == "__main__":
-    sys.exit(run_loop(lambda: main(int(sys.argv[1]), int(sys.argv[2]))))
+    sys.exit(main(int(sys.argv[1]), int(sys.argv[2])))

@@ -270,12 +270,18 @@ class AsyncEmbeddedNode(AsyncClusterNode):
         config: NodeConfig,
         objects: Mapping[str, type] | None,
         linger_s: float,
+        *,
+        setup: Callable[[], object] | None = None,
+        accept_edits: bool = False,
         **options: Any,
     ) -> None:
         between("linger_s", linger_s, 0, DEADLINE_S_MAX)
         super().__init__(config.node, objects, **options)
         self.name, self.address = config.node, config.nodes[config.node]
-        self._launch, self._linger_s = Launch(config, dump_classes(objects or {})), linger_s
+        self._launch = Launch(config, dump_classes(objects, setup), accept_edits)
+        self._linger_s = linger_s
+        if accept_edits:
+            self._objects.accept_edits()
         self._process: ReplicaProcess | None = None
 
     def __repr__(self) -> str:

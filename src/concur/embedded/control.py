@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import socket
 import struct
 from contextlib import suppress
 from typing import Any
@@ -12,6 +13,9 @@ from concur.embedded.objects.execution import CodeMismatch
 from concur.errors import BadInput, ConcurError, DefiniteError, IndefiniteError
 from concur.serve.config import NodeConfig
 from concur.serve.members.description import Description
+
+IN_REPLICA = "CONCUR_IN_REPLICA"
+"""The environment variable that is set in the child."""
 
 ERRORS: dict[str, type[ConcurError]] = {
     kind.__name__: kind for kind in (CodeMismatch, BadInput, DefiniteError, IndefiniteError)
@@ -39,6 +43,7 @@ class Launch(msgspec.Struct, tag=True):
 
     config: NodeConfig
     classes: bytes
+    accept_edits: bool = False
 
 
 class Call(msgspec.Struct, tag=True):
@@ -104,9 +109,18 @@ def send(writer: asyncio.StreamWriter, message: Message) -> None:
 
 
 def send_now(channel: int, message: Message) -> None:
-    """Send from another thread. The child's messages are short, so each is a single write."""
+    """Send without the event loop. The child's messages are short, so each is a single write."""
     with suppress(OSError):
         os.write(channel, _frame(message))
+
+
+def receive_launch(channel: socket.socket) -> Launch | None:
+    """Wait for the first message, without an event loop. Return None if the parent has exited."""
+    channel.setblocking(True)
+    with channel.makefile("rb") as file, suppress(struct.error, msgspec.DecodeError, OSError):
+        (length,) = _LENGTH.unpack(file.read(_LENGTH.size))
+        return msgspec.msgpack.decode(file.read(length), type=Launch)
+    return None
 
 
 async def receive(reader: asyncio.StreamReader) -> Message | None:

@@ -1,8 +1,9 @@
 """The entry points of the embedded API, which `concur.aio` publishes."""
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from importlib.util import find_spec
+from inspect import iscoroutinefunction
 from typing import Any
 
 import msgspec
@@ -10,6 +11,7 @@ import msgspec
 from concur._internal.extras import install_extra
 from concur.base import Protocol, import_name
 from concur.embedded.cluster import AsyncConnectedNode, AsyncEmbeddedNode
+from concur.embedded.control import IN_REPLICA
 from concur.embedded.machine import Embedded
 from concur.errors import BadInput
 from concur.protocols import as_protocol, split_settings
@@ -45,6 +47,8 @@ def embed(
     start_timeout_s: float | None = 60.0,
     wait: bool = True,
     linger_s: float = 10.0,
+    setup: Callable[[], object] | None = None,
+    accept_edits: bool = False,
 ) -> AsyncEmbeddedNode:
     """Make this program a member of a cluster, and return its node.
 
@@ -91,6 +95,12 @@ def embed(
     linger_s : float, default 10
         On closing, how long the replica keeps serving while other running programs would have no
         quorum without it.
+    setup : callable, optional
+        A function without arguments, such as `django.setup`. The replica's process calls it at
+        each start, before it imports the classes in `objects`.
+    accept_edits : bool, default False
+        For development: run a class whose code differs from the cluster's, if its fields and their
+        types are unchanged. While nodes differ, a call may run the code of any of them.
 
     Raises
     ------
@@ -108,6 +118,15 @@ def embed(
     ...     async with concur.aio.embed(directory="data") as node:
     ...         await node.counter("starts").add()
     """
+    if IN_REPLICA in os.environ:
+        raise BadInput(
+            "embed: called again in the replica's process, by setup= or by an import; skip this "
+            f"call if {IN_REPLICA!r} is in os.environ"
+        )
+    if setup is not None and (not callable(setup) or iscoroutinefunction(setup)):
+        raise BadInput(f"setup={setup!r}, expected a plain function such as django.setup")
+    if accept_edits not in (True, False):
+        raise BadInput(f"accept_edits={accept_edits!r}, expected True or False")
     if not isinstance(directory, str | os.PathLike) or not os.fspath(directory):
         raise BadInput(f"directory={directory!r}, expected the path of this node's own directory")
     ephemeral = nodes is None
@@ -145,8 +164,9 @@ def embed(
     if etcd:
         check_etcd(chosen, Embedded(), "etcd=")
     return AsyncEmbeddedNode(
-        config, objects, linger_s, timeout_s=timeout_s, start_timeout_s=start_timeout_s, wait=wait
-    )
+        config, objects, linger_s, setup=setup, accept_edits=bool(accept_edits),
+        timeout_s=timeout_s, start_timeout_s=start_timeout_s, wait=wait,
+    )  # fmt: skip
 
 
 def connect(

@@ -173,6 +173,7 @@ class ReplicaProcess:
         # One hash seed for all replicas, so that a set inside a command iterates in one order.
         path = os.pathsep.join(os.path.abspath(entry) for entry in sys.path)
         environment = {**os.environ, "PYTHONHASHSEED": "0", "PYTHONPATH": path}
+        environment[control.IN_REPLICA] = "1"
         with self.log_path.open("ab") as output:
             return subprocess.Popen(
                 [sys.executable, "-Pum", "concur.embedded.child", str(channel), str(os.getpid())],

@@ -53,6 +53,10 @@ class Objects:
             self._routes[name] = Route(self._connection, name)
         return AsyncObject(self._connection, name, self._code(name), route=self._routes[name])
 
+    def accept_edits(self) -> None:
+        """Let `start` and `check` accept other code, if the fields are the cluster's."""
+        self._executor.accepts_edits = True
+
     async def start(self, replica: str | None, members: Sequence[str] = ()) -> None:
         """Announce the classes of `replica`, which is None in a program that holds no replica.
 

@@ -135,7 +135,8 @@ class Executor:
             for fingerprint in code.fingerprints
         )
         self.adopted: set[Release] = set()
-        """The releases under which the cluster knows this code from another folder."""
+        """The releases under which the cluster knows this code, which has moved or was edited."""
+        self.accepts_edits = False
         self.checked: set[str] = set()
         """As in `layout.adapted`."""
         self._recent: dict[str, tuple[Instance, str, bytes]] = {}  # by token, with its base
@@ -238,7 +239,8 @@ class Executor:
         code = self.versions.get(release.name, {}).get(release.version)
         if code is None or not code.parts or release in self.releases:
             return []
-        if layout.lines(description, "code").intersection(code.fingerprints):
+        is_same = layout.lines(description, "code").intersection(code.fingerprints)
+        if is_same or (self.accepts_edits and layout.has_same_fields(code, description)):
             self.adopted.add(release)
             return []
         own, other = set(map(" ".join, code.parts.items())), layout.lines(description, "part")
@@ -351,7 +353,8 @@ def _mismatch(needed: Release, node: str, releases: tuple[Release, ...]) -> str:
         problem = (
             f"other code for that version ({other.fingerprint}); restore the class, and make the "
             f"change in a new one with @concur.replicated(version={version + 1}, previous=...), "
-            f"or admit an edit that keeps its fields with fingerprint={needed.fingerprint!r}"
+            f"or admit an edit that keeps its fields with fingerprint={needed.fingerprint!r}, or "
+            "during development with embed(accept_edits=True)"
         )
     elif any(each.name == name for each in releases):
         problem = "no class for that version; deploy it, or name it as `previous` of the next one"

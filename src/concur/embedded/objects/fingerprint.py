@@ -192,6 +192,8 @@ class Description:
 
     def _syntax(self, function: FunctionType) -> str:
         """Return the syntax tree of `function` as text, or "" if its source is not available."""
+        if getattr(sys, "frozen", False):  # a bundle's paths would lead to any file of that name
+            return ""
         code = function.__code__
         if (file := code.co_filename) not in self._trees:
             linecache.checkcache(file)

@@ -54,6 +54,23 @@ def layout_of(code: Code, recorded: Layout, is_mixed: bool) -> Layout:
     return tuple(sorted(set(found)))
 
 
+def has_same_fields(code: Code, recorded: Layout) -> bool:
+    """Return whether the object and each record class that `code` still uses keep their fields.
+
+    `adapted` checks the state itself, for what is not recorded.
+    """
+    before, after = _by_class(recorded), _by_class(layout_of(code, (), False))
+    return all(before[name] == after[name] for name in before.keys() & after.keys())
+
+
+def _by_class(layout: Layout) -> dict[str, set[str]]:
+    """Return the typed fields by the name of their class, which is "" for the object."""
+    found: dict[str, set[str]] = {}
+    for line in lines(layout, "type"):
+        found.setdefault(line.partition(".")[0], set()).add(line)
+    return found
+
+
 def widened(instance: Instance, names: Iterable[str]) -> Instance:
     """Return `instance` after recording that the classes `names` have unknown fields."""
     layout = tuple(sorted({*instance.fields[FIELD], *(f"wider {name}" for name in names)}))

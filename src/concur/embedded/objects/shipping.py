@@ -6,8 +6,8 @@ Loading a pickle runs code, so these bytes must never come from a network or a d
 import pickle
 import sys
 import threading
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from io import BytesIO
 from types import ModuleType
 from typing import Any
@@ -24,8 +24,10 @@ from concur.errors import BadInput
 _lock = threading.Lock()  # cloudpickle's list of modules to pickle by value is global
 
 
-def dump_classes(objects: Mapping[str, type] | None) -> bytes:
-    """Return `objects` for `load_classes`. Raises BadInput if a class is invalid or cannot be sent.
+def dump_classes(
+    objects: Mapping[str, type] | None, setup: Callable[[], object] | None = None
+) -> bytes:
+    """Return the data for `load_classes`. Raises BadInput for what is invalid or cannot be sent.
 
     The child imports a class's module where it safely can. It gets a copy of the class if the
     module is the main script or a notebook, cannot be found, or is still being imported here: that
@@ -35,6 +37,7 @@ def dump_classes(objects: Mapping[str, type] | None) -> bytes:
     homes = {
         kind.__module__ for c in codes for kind in (*c.cls.__mro__, *c.schema.classes.values())
     }
+    homes.add(getattr(setup, "__module__", ""))
     with _lock:
         copied = [
             module
@@ -47,7 +50,10 @@ def dump_classes(objects: Mapping[str, type] | None) -> bytes:
         for module in copied:
             cloudpickle.register_pickle_by_value(module)
         try:
-            _Pickler(file := BytesIO()).dump((dict(objects or {}), REGISTERED if objects else {}))
+            pickler = _Pickler(file := BytesIO())
+            with _reported("setup cannot be sent to", "move it to a module of its own"):
+                pickler.dump(setup)
+            pickler.dump((dict(objects or {}), REGISTERED if objects else {}))
             classes = file.getvalue()
             return pickle.dumps((sys.path, classes, [code.fingerprint for code in codes]))
         except (pickle.PicklingError, TypeError, AttributeError) as error:
@@ -61,15 +67,21 @@ def dump_classes(objects: Mapping[str, type] | None) -> bytes:
 
 
 def load_classes(data: bytes) -> dict[str, type]:
-    """Return the objects' classes from `dump_classes`, and adopt the parent's module path.
+    """Adopt the parent's module path, call its `setup`, and return the objects' classes.
 
     Raises CodeMismatch if a class differs from the parent's. The parent announces its own
     fingerprints, so the cluster would otherwise create an object that no replica can run.
     """
     path, classes, fingerprints = pickle.loads(data)
     sys.path[:] = dict.fromkeys([*path, *sys.path])
-    objects: dict[str, type]
-    objects, registered = pickle.loads(classes)
+    unpickler = pickle.Unpickler(BytesIO(classes))
+    with _reported("setup has failed in", "see replica.log in the node's directory"):
+        if (setup := unpickler.load()) is not None:
+            setup()
+    advice = "if their modules need preparation, pass a function such as setup=django.setup"
+    with _reported("objects: the classes cannot be imported in", advice):
+        objects: dict[str, type]
+        objects, registered = unpickler.load()
     REGISTERED.update(registered)
     for code, expected in zip(_codes(objects), fingerprints, strict=False):
         if code.fingerprint != expected or not code.is_current():
@@ -79,6 +91,17 @@ def load_classes(data: bytes) -> dict[str, type]:
                 "initial value that it uses is not a constant"
             )
     return objects
+
+
+@contextmanager
+def _reported(problem: str, advice: str) -> Iterator[None]:
+    """Raise an error of the user's code as BadInput."""
+    try:
+        yield
+    except BadInput:
+        raise
+    except Exception as error:
+        raise BadInput(f"{problem} the replica's process ({error!r}); {advice}") from error
 
 
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
