@@ -136,6 +136,16 @@ def test_without_an_id_a_stale_write_keeps_a_newer_field_and_a_swap_moves_it(is_
     assert (d.new.get("a"), d.new.get("b")) == (bob, ann)
 
 
+def test_a_renamed_class_declares_its_former_name():
+    d = Deploy()
+    d.old.do(put("a"), d.one(1, "ann", 0))
+    renamed = concur.Formerly("Item")(make_dataclass("Article", [*FIELDS, NOTE]))
+    d.second = shop(renamed, version=2, previous=shop(d.one))
+    d.upgrade()
+    d.replica["it"].do(put("b"), renamed(2, "bob", 0, "gift"))
+    assert (d.replica["it"].get("a"), d.old.get("b")) == (renamed(1, "ann", 0), d.one(2, "bob", 0))
+
+
 def test_a_second_item_with_the_same_id_is_new():
     d = Deploy()
     d.new.do(put("a", lambda x: [x]), gift := d.two(1, "ann", 0, "gift"))

@@ -1,4 +1,4 @@
-"""Programs in other folders, and those of release 0.3, share a cluster and its data."""
+"""Programs in other folders, and those of earlier releases, share a cluster and its data."""
 
 import os
 import subprocess
@@ -58,8 +58,8 @@ except concur.CodeMismatch as error:
 
 
 @pytest.fixture
-def start(tmp_path):
-    _, old = earlier("3c89c6f", tmp_path)
+def start(tmp_path, request):
+    _, old = earlier(getattr(request, "param", "3c89c6f"), tmp_path)
 
     def start(name, nodes, folder, is_old=False, model=MODEL):
         (home := tmp_path / folder).mkdir(exist_ok=True)
@@ -86,6 +86,10 @@ def sell(program):
     return program.stdout.readline().strip()
 
 
+releases = pytest.mark.parametrize("start", ["3c89c6f", "33d7cb8"], indirect=True)
+
+
+@releases
 def test_a_program_is_upgraded_rolled_back_moved_and_edited(start):
     nodes = addresses("a")
     steps = [("one", True), ("one", False), ("one", True), ("one", False), ("two",), ("three",)]
@@ -95,6 +99,7 @@ def test_a_program_is_upgraded_rolled_back_moved_and_edited(start):
     assert edited.communicate("\n", 60)[0].endswith("'till' differs in FILE\n")
 
 
+@releases
 def test_both_releases_share_a_cluster(start):
     nodes, counts = addresses("abc"), map(str, range(1, 99))
     programs = {name: start(name, nodes, "one", is_old=True) for name in nodes}

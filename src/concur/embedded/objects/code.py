@@ -15,7 +15,7 @@ from concur._codec.records import record_class
 from concur.embedded.objects.class_state import Initial
 from concur.embedded.objects.fingerprint import Description, digest
 from concur.embedded.objects.schema import Schema
-from concur.embedded.objects.shapes import Recent, Shape, is_named, shape_of
+from concur.embedded.objects.shapes import Recent, Shape, is_named, name_of, shape_of
 from concur.embedded.objects.stored import Member, encode
 from concur.errors import BadInput
 
@@ -113,7 +113,7 @@ class Code:
 
     def _register(self, kind: type, description: Description, is_helper: bool = False) -> None:
         """Add a record or an enum to the schema, with the classes that its fields use."""
-        name, extended = kind.__name__, self.schema.extended
+        name, extended = name_of(kind), self.schema.extended
         if not is_named(kind, extended):
             if extended:
                 self.has_typed_dicts |= hasattr(kind, "__required_keys__")

@@ -16,6 +16,7 @@ from typing import Any
 from concur._codec.records import record_class
 from concur.embedded.objects.code import Code
 from concur.embedded.objects.schema import Note, Schema
+from concur.embedded.objects.shapes import name_of
 from concur.embedded.objects.stored import decode, encode
 
 
@@ -60,7 +61,7 @@ def settle(schema: Schema, fields: list[Any], result: Any, is_query: bool) -> bo
         lacking = {
             id(note.node or note.instance)
             for note in returned
-            if type(note.instance).__name__ == kind
+            if name_of(note.instance.__class__) == kind
             and (note.node or not is_query)
             and name not in dict(schema.freeze(note.instance).fields)
         }

@@ -284,6 +284,8 @@ class _Keyed(Draft):
         return len(self._node.entries)
 
     def _stored(self, key: Any) -> Any:
+        if type(key) is int or type(key) is str:
+            return self._schema.freeze(key)
         (key,) = {key}  # raises the usual TypeError for an unhashable key
         return self._schema.stored_key(key, ANY, self._depth)
 

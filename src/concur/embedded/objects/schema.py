@@ -24,7 +24,6 @@ from concur._codec.leaves import (
     is_textual,
     with_standard_zone,
 )
-from concur._codec.pairing import KEYS
 from concur._codec.records import Model, RecordClass, record_class
 from concur._codec.restoring import check_derived, check_discarded
 from concur.embedded.objects import derived, texts
@@ -40,7 +39,7 @@ from concur.embedded.objects.drafts import (
     ordered_set,
     sorted_keys,
 )
-from concur.embedded.objects.shapes import ANY, Shape, is_named
+from concur.embedded.objects.shapes import ANY, Shape, is_named, name_of
 from concur.embedded.objects.stored import (
     BIG_INT,
     BOXED,
@@ -58,7 +57,7 @@ from concur.embedded.objects.stored import (
     encode,
     is_unset,
 )
-from concur.machines.base import int_error
+from concur.machines.base import INT_MAX, INT_MIN, int_error
 from concur.values import Map
 
 DEPTH_MAX = 64
@@ -241,7 +240,7 @@ class Schema:
             return BOXED[node.kind] in shape.options
         if node.kind not in self.classes:  # it may be a subclass that this program lacks
             return any(type(each) is str for each in shape.options)
-        return any(base.__name__ in shape.options for base in self.classes[node.kind].__mro__)
+        return any(name_of(base) in shape.options for base in self.classes[node.kind].__mro__)
 
     # --- from Python values to stored values ------------------------------------------------------
 
@@ -251,6 +250,8 @@ class Schema:
         if kind in LEAVES:
             if not (shape.options is None or kind in shape.options or self.fits(value, shape)):
                 raise Unfit(f"{value!r:.40}, expected {shape.text}")
+            if (kind is int and INT_MIN <= value <= INT_MAX) or (kind is str and value.isascii()):
+                return value
             return _scalar(value, kind, self.extended and not self.is_mixed)
         if self.amended and id(value) in self.amended:
             return self.amended[id(value)]
@@ -292,7 +293,8 @@ class Schema:
         # The untouched items of a draft were checked when they were stored.
         checked = isinstance(value, Draft) and value._schema is self and depth <= value._depth
         if checked and value._shapes == items and not self._in_model:
-            return value._freeze()
+            is_untouched = value._node is value._base and not (value._live or value._keys)
+            return value._node if is_untouched else value._freeze()
         if kind is list:
             frozen = [self.freeze_item(i, x, items[0], depth) for i, x in enumerate(value)]
             return StoredList(Map(enumerate(frozen)))
@@ -355,11 +357,9 @@ class Schema:
         return frozen
 
     def _freeze_named(self, value: Any, shape: Shape, depth: int) -> Member | Record:
-        name = type(value).__name__
-        bases = type(value).__mro__
+        name, bases = name_of(value.__class__), value.__class__.__mro__
         is_literal = isinstance(value, Enum) and Member(name, value.name) in shape.literals
-        is_named_here = is_literal or shape.items(name) is not None
-        if not is_named_here and all(shape.items(x.__name__) is None for x in bases):
+        if not (is_literal or shape.options is None or shape.options.keys() & map(name_of, bases)):
             raise Unfit(f"a {name}, expected {shape.text}")
         if isinstance(value, Enum):
             if value.name not in type(value).__members__:
@@ -375,7 +375,7 @@ class Schema:
             self._in_model = was_in_model
 
     def _freeze_record(self, value: Any, record: RecordClass, depth: int) -> Record:
-        name, note = type(value).__name__, self.notes.get(id(value), _NO_NOTE)
+        name, note = name_of(value.__class__), self.notes.get(id(value), _NO_NOTE)
         values, unknown = _by_stored_name(record, record.values(value)), note.unknown
         if self.extended and isinstance(value, _COLLECTIONS) and len(value):
             raise Unfit(f"a {name} that is itself a container, expected its items in a field")
@@ -427,6 +427,8 @@ class Schema:
             if kind is StoredDict and made is not value:
                 self.thawed[id(made)] = made, node
             return made
+        if kind in LEAVES:
+            return node
         if kind is StoredDict or kind is StoredList:
             draft = DraftList if kind is StoredList else DraftSet if node.is_set else DraftDict
             return draft._open(node, self, shape.items(draft._kind) or (ANY, ANY), depth)
@@ -483,7 +485,8 @@ class Schema:
         shapes = self.fields[node.kind]
 
         def read(name: str, each: Any) -> Any:
-            return shapes.get(name, ANY).make_all(self.thaw(each, plain))
+            value = each if type(each) in LEAVES else self.thaw(each, plain)
+            return shapes.get(name, ANY).make_all(value)
 
         return self._instance(node, record, read, False)
 
@@ -591,7 +594,7 @@ def _as_sent(record: RecordClass, fields: dict[str, Any], note: Note) -> tuple[A
     if note.node is None:
         return tuple(fields.items())
     came, carried = dict(note.node.fields), dict(note.unknown)
-    key = next((name for name in KEYS if name in came and name in fields), None)
+    key = next((name for name in record.ids if name in came and name in fields), None)
     if key and bare(came[key]) not in (None, bare(fields[key])):
         carried = {}  # they belong to another id
     for field in record.fields.values() if note.filled else ():

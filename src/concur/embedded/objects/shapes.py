@@ -8,6 +8,7 @@ import dataclasses
 import typing
 from collections import abc, defaultdict
 from enum import Enum
+from functools import lru_cache
 from types import UnionType
 from typing import Any, NamedTuple
 
@@ -94,6 +95,13 @@ class Recent:
     """Stands, among the classes of an annotation, for one that release 0.4 could not store."""
 
 
+@lru_cache(1024)
+def name_of(cls: Any) -> str:
+    """Return the name under which a class is stored: its own, unless it declares a former one."""
+    record = record_class(cls)
+    return record.names[0] if record and len(record.names) > 1 else str(cls.__name__)
+
+
 def is_named(kind: Any, extended: bool = True) -> bool:
     """Return whether `kind` is a record class or an enum. Those are stored under their names.
 
@@ -119,13 +127,13 @@ def _shape(plan: Plan, named: list[type], checks_enums: bool) -> Shape:
     if kind is typing.Literal and all(type(value) in SCALARS for value in values):
         return Shape(" | ".join(sorted(map(ascii, values))), {}, values)
     if kind is typing.Literal and all(isinstance(value, Enum) for value in values):
-        named += [kind, *map(type, values)]
+        named += [plan.origin, *map(type, values)]
         members = tuple(Member(type(each).__name__, each.name) for each in values)
         text = " | ".join(sorted(f"{each.kind}.{each.name}" for each in members))
         return Shape(text, {}, members) if checks_enums else ANY
     if is_named(kind):
         named.append(kind)
-        return Shape(kind.__name__, {kind.__name__: ()}) if plan.record or checks_enums else ANY
+        return Shape(name_of(kind), {name_of(kind): ()}) if plan.record or checks_enums else ANY
     if plan.custom or is_textual(kind):
         named += [kind, Recent] if plan.custom else [kind]
         return Shape(kind.__name__, {kind: ()})
@@ -134,6 +142,9 @@ def _shape(plan: Plan, named: list[type], checks_enums: bool) -> Shape:
         make = (kind, plan.factory) if kind is defaultdict else (kind,)
         shape = _shape(plan.base, named, checks_enums)
         return shape._replace(classes=dict.fromkeys(shape.options or (), make))
+    if not (kind is UnionType or plan.record or plan.is_row or plan.origin in _CONTAINERS):
+        name = getattr(plan.origin, "__name__", kind)
+        raise Unfit(f"{name} cannot be stored, expected {STORABLE}")
     parts = [_shape(part, named, checks_enums) for part in plan.parts]
     shape = _union(parts) if kind is UnionType else _container(plan, parts, named)
     has_classes = shape is not ANY and any(part.classes is not None for part in parts)
@@ -157,11 +168,8 @@ def _container(plan: Plan, items: list[Shape], named: list[type]) -> Shape:
         named.append(Recent)
         text = f"{origin.__name__}({names})[{text}]"
         return Shape(text, {row: tuple(items)}, classes={row: (origin,)})
-    name = getattr(origin, "__name__", origin)
-    if origin not in _CONTAINERS:
-        raise Unfit(f"{name} cannot be stored, expected {STORABLE}")
     named += [frozenset] * (origin is frozenset)
-    text = f"{name}[{text}]" if typing.get_args(plan.annotation) else name
+    text = f"{origin.__name__}[{text}]" if typing.get_args(plan.annotation) else origin.__name__
     return Shape(text, dict.fromkeys(_CONTAINERS[origin], (*items, ANY, ANY)[:2]))
 
 

@@ -11,8 +11,9 @@ from functools import lru_cache, reduce
 from itertools import islice
 from typing import Any
 
-from concur._codec.leaves import Unfit
-from concur._codec.pairing import KEYS, Traits, pair
+from concur._codec.leaves import LEAVES, Unfit
+from concur._codec.pairing import Traits, pair
+from concur._codec.records import KEYS
 from concur._internal.loggers import get_logger
 from concur.embedded.objects.changes import Origin
 from concur.embedded.objects.drafts import sorted_keys
@@ -43,6 +44,8 @@ class Inheritance:
         self.is_second_run = False
         self._schema, self._origins = schema, {} if schema.origins is None else schema.origins
         self._first_results: set[tuple[int, str, bytes]] = set()
+        self._dropped_kinds: set[str] = set()
+        self._unstored: dict[Any, list[Note]] = defaultdict(list)
         self._arguments = {id(note.node): note for note in arguments}
         self._omitted: dict[str, dict[str, bytes]] = defaultdict(dict)
         for note in self._arguments.values():
@@ -53,10 +56,12 @@ class Inheritance:
 
         `written` has the `Schema.sources` of the new state. Returns whether any record changed.
         """
+        if not self._schema.wider and not self._arguments:
+            return False
         kept = {id(self._schema.note_of(node).node) for node, _ in written}
         dropped = [note for note in self._schema.notes.values() if id(note.node) not in kept]
         self._dropped_kinds = {note.node.kind for note in dropped if note.node and note.unknown}
-        self._unstored: dict[Any, list[Note]] = defaultdict(list)
+        self._unstored.clear()
         for number, note in self._arguments.items():
             if number not in kept:
                 self._unstored[note.node.kind, self._id(note.node)].append(note)
@@ -69,6 +74,8 @@ class Inheritance:
 
     def merged(self, new: Any, old: Any, shape: Shape) -> Any:
         """Return the stored value `new`, which replaces `old`, with the fields that it inherits."""
+        if type(new) in LEAVES:
+            return new
         schema = self._schema
         old = old.fields[0][1] if is_unset(old) else old
         if is_unset(new):
@@ -98,8 +105,12 @@ class Inheritance:
 
     def _id(self, node: Any, shape: Shape = ANY) -> Any:
         """Return the id of a record or a TypedDict, among the fields that the writer knows."""
+        if type(node) is StoredDict:
+            names = [k for k in KEYS if k in node.entries and k in (_values(shape).by_key or ())]
+            return node.entries[names[0]].value if names else None
         fields = self._known(node, shape)
-        return next((bare(fields[key]) for key in KEYS if key in fields), None)
+        names = self._schema.record(node.kind).ids if fields else []
+        return next((bare(fields[name]) for name in names if name in fields), None)
 
     def _known(self, node: Any, shape: Shape) -> dict[str, Any]:
         """Return the fields that both the method and its caller know."""
@@ -113,7 +124,7 @@ class Inheritance:
     def _continues(self, new: Any, old: Any, shape: Shape) -> bool:
         if type(new) is not type(old) or (type(new) is Record and new.kind != old.kind):
             return False
-        return bool(self._id(new, shape) == self._id(old, shape))
+        return self._id(old, shape) in (None, self._id(new, shape))
 
     def _record(self, new: Record, before: dict[str, Any], is_new: bool) -> Record:
         shapes, note = self._schema.fields[new.kind], self._schema.note_of(new)
@@ -159,8 +170,10 @@ class Inheritance:
 
     def _dict(self, new: StoredDict, old: StoredDict, values: Shape, is_new: bool) -> Any:
         origin, node = self._origins.get(id(new)), new
-        for key in origin.touched if origin else new.entries:
-            item, shape = new.entries[key].value, values.at(key)
+        for key in (keys := origin.touched if origin else new.entries):
+            if type(item := new.entries[key].value) in LEAVES:
+                continue
+            shape = values.at(key)
             is_deleted = origin and key in origin.removed and self._id(item, shape) is None
             was = old.entries[key].value if key in old.entries and not is_deleted else None
             if not unchanged(merged := self.merged(item, was, shape), item):
@@ -168,7 +181,7 @@ class Inheritance:
         for entry in old.walk() if is_new and values.by_key is not None else ():
             if entry.key not in (values.by_key or ()) and entry.key not in new.entries:
                 node = node.put(entry.key, entry.value)
-        return self._keys(node, old, origin)
+        return node if LEAVES.issuperset(map(type, keys)) else self._keys(node, old, origin)
 
     def _keys(self, new: StoredDict, old: StoredDict, origin: Origin | None) -> StoredDict:
         """Complete the records among the added keys, which are the last ones."""
@@ -222,6 +235,8 @@ class Inheritance:
         Items pair by their ids, and else `by_index`. If the method has replaced a collection that
         `is_whole`, they pair as in a typed write, which raises Unfit rather than guess.
         """
+        if not dropped or LEAVES.issuperset(map(type, written.values())):
+            return {}
         read = {at: self._schema.read_from(x) for at, x in written.items()}
         moved = set(map(id, read.values()))
         written = {at: x for at, x in written.items() if read[at] is None}
