@@ -38,7 +38,7 @@ class WriteProbes:
         """
         # A first write opens the session, so its latency is not the usual one.
         await asyncio.gather(
-            *(self._write(p, send, 0) for p in self.probes for send in self.senders[p.region])
+            *(self._write(p, send, -1) for p in self.probes for send in self.senders[p.region])
         )
         async with asyncio.TaskGroup() as group:
             until_ns = time.monotonic_ns() + self.pace.lead_ns

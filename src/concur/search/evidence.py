@@ -199,7 +199,8 @@ class Evidence:
 
     def medians(self, effort: Effort) -> Trial:
         """Run each loss, and make each server take over that has not done so often enough."""
-        seeds = effort.seeds if self.on_latency else effort.seeds[:FEW_SEEDS]
+        is_busy = self._is_busy(self.evaluator.trials[self.index])
+        seeds = effort.seeds if self.on_latency else effort.seeds[: FEW_SEEDS if is_busy else 1]
         runs, wanted = self._lose(seeds, self.span_s), len(seeds) if self.on_latency else 1
         protocol, (wait_s, measured_s) = self.one.protocol, self.span_s
         movable = leader_candidates(protocol, Config.of(protocol.roles(), len(self.one.regions), 0))
@@ -214,6 +215,7 @@ class Evidence:
                 if movable and not won and not any(led_from(region, forced)):
                     why = f"{host} ({region}) could not be made to take over"
                     self.doubts |= dict.fromkeys(map(str, self.on_latency), why)
+        runs += self._lose(effort.seeds[len(seeds) : FEW_SEEDS], self.span_s, measures="outage")
         self.evaluator.losses[self.index] = tuple(runs)
         return self._evaluate(effort)
 
@@ -294,10 +296,9 @@ class Evidence:
             for task in self._tasks(seed, span_s)
             if lost in (None, task.lost)
         }
+        audits = measures == "both" and not self._runs
         new = {
-            key: replace(
-                task, successor=successor, measures=measures, audited=not self._runs and not place
-            )
+            key: replace(task, successor=successor, measures=measures, audited=audits and not place)
             for place, (key, task) in enumerate(tasks.items())
             if key not in self._runs
         }

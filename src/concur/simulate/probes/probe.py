@@ -1,6 +1,6 @@
 """Decide when a probe sends a request, and record how long it waits for service. There is no I/O.
 
-A wait begins with a request, and ends with the first answer to that request or to a later one.
+A wait begins with a request, and ends with the next answer, so slow service is no outage.
 A probe sends rarely while it is served, and often once an answer is late. It also sends at the
 moment of a fault, so both ends of an outage are measured closely with few requests.
 """
@@ -58,7 +58,7 @@ class Probe:
     Attributes
     ----------
     waits : list
-        The start and the end of each finished wait, in ns.
+        The start and the end of each finished wait since the first fault, in ns.
     since_ns : int or None
         The start of the current wait.
     calm_ns, latency_ns : int
@@ -72,9 +72,12 @@ class Probe:
         self.calm_ns = self.latency_ns = 0
         self._sent_ns = -pace.interval_ns
         self._is_calm = True
+        self._counts_from_ns = self._answered_sent_ns = 0
 
     def is_due(self, now_ns: int) -> bool:
         """Return whether to send a request now."""
+        if self.latency_ns > self.calm_ns + self.pace.interval_ns // 2:
+            return True  # only a stream of requests tells slow service from none
         if self.since_ns is None:
             return now_ns - self._sent_ns >= self.pace.interval_ns
         return self._is_late(now_ns)
@@ -87,35 +90,31 @@ class Probe:
     def on_fault(self, now_ns: int) -> None:
         """Begin a new wait, because an answer that is on its way says nothing about the fault."""
         if self._is_calm or not self._is_late(now_ns):
-            self.since_ns = None
+            self.since_ns, self._counts_from_ns = None, now_ns
         self._sent_ns = now_ns - self.pace.interval_ns
         self._is_calm = False
 
-    def on_answer(self, sent_ns: int, now_ns: int) -> bool:
-        """Record an answer, and return whether it ends the current wait."""
-        if self.since_ns is None or sent_ns < self.since_ns:
-            return False
-        self.latency_ns = now_ns - sent_ns
+    def on_answer(self, sent_ns: int, now_ns: int) -> None:
+        if sent_ns < self._counts_from_ns:
+            return
+        if sent_ns > self._answered_sent_ns:
+            self._answered_sent_ns, self.latency_ns = sent_ns, now_ns - sent_ns
         if self._is_calm:
             self.calm_ns = max(self.calm_ns, self.latency_ns)
-        else:
-            self.waits.append((self.since_ns, now_ns))
-        self.since_ns = None
-        return True
+        self.end_wait(now_ns)
 
-    def abandon(self, now_ns: int) -> None:
-        """End the current wait without an answer."""
-        if self.since_ns is not None:
+    def end_wait(self, now_ns: int) -> None:
+        if self.since_ns is not None and not self._is_calm:
             self.waits.append((self.since_ns, now_ns))
         self.since_ns = None
 
     def is_served(self, from_ns: int, shortest_ns: int, now_ns: int) -> bool:
-        """Return whether the last wait began after `from_ns`, and no outage has begun since."""
+        """Return whether a request sent after `from_ns` was answered, and no outage is going on."""
         if not self.waits:
             return False
         start, end = self.waits[-1]
         waiting_ns = 0 if self.since_ns is None else now_ns - self.since_ns
-        return start >= from_ns and max(end - start, waiting_ns) < shortest_ns
+        return self._answered_sent_ns >= from_ns and max(end - start, waiting_ns) < shortest_ns
 
     def outages(self, shortest_ns: int, now_ns: int) -> list[Span]:
         """Return the waits of at least `shortest_ns`, including one that has not ended."""

@@ -157,15 +157,17 @@ class Prober(Observer):
         world = self.world
         running = [id for id in probe.in_flight if world.places[id].host.up]
         if not running:  # the crash of a client is no outage
-            probe.abandon(world.now)
+            probe.end_wait(world.now)
             probe.overdue = None
             return
         if probe.since_ns is None and (overdue := self._oldest_overdue(probe)):
             probe.overdue = self._pending[probe.region, probe.read].pop(overdue)
         is_first = probe.since_ns is None
         probe.on_send(world.now)
-        for id in running:
-            if is_first or len(probe.in_flight[id]) < self.pace.in_flight_max:
+        # Several transactions on the workload's keys would block each other.
+        is_alone = probe.overdue and self.machine.name == "transactions"
+        for id in running[:1] if is_alone else running:
+            if is_first or len(probe.in_flight[id]) < (1 if is_alone else self.pace.in_flight_max):
                 self._invoke(probe, id)
 
     def _invoke(self, probe: _SimulatedProbe, id: str) -> None:
@@ -188,7 +190,11 @@ class Prober(Observer):
         if oldest is None or not self._has_faults:
             return None
         waited_ns = self.world.now - pending[oldest].at_ns
-        return oldest if waited_ns >= self.shortest_ns[probe.read] else None
+        return oldest if waited_ns >= self._overdue_ns(probe) else None
+
+    def _overdue_ns(self, probe: Probe) -> int:
+        """Return the wait from which keys count as blocked, given the probe's own latency."""
+        return probe.latency_ns + self.shortest_ns[probe.read]
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -218,16 +224,17 @@ class Prober(Observer):
             self._completions(id, op, outcome, time)
         elif sent := probe.in_flight[id].pop(op, None):
             self._record(sent, outcome, time)
-            if isinstance(outcome, Ok) and probe.on_answer(sent.at_ns, time):
-                self._judge_overdue(probe)
+            if isinstance(outcome, Ok):
+                self._on_answer(probe, sent.at_ns, time)
 
-    def _judge_overdue(self, probe: _SimulatedProbe) -> None:
+    def _on_answer(self, probe: _SimulatedProbe, sent_ns: int, time: int) -> None:
         """If the keys of an overdue request were blocked, the outage began with that request."""
-        overdue, probe.overdue = probe.overdue, None
-        if overdue is not None:
-            start, end = probe.waits.pop()
-            if end - start >= self.shortest_ns[probe.read]:
-                probe.waits.append((overdue.at_ns, end))
+        if probe.overdue is None or probe.since_ns is None:
+            probe.on_answer(sent_ns, time)
+        elif sent_ns >= probe.since_ns:
+            if time - probe.since_ns >= self._overdue_ns(probe):
+                probe.waits.append((probe.overdue.at_ns, time))
+            probe.overdue = probe.since_ns = None
 
     def _record(self, sent: _Sent, outcome: Outcome, time: int) -> None:
         if self._history is None:

@@ -1,0 +1,123 @@
+"""Probes measure the time without service, hide no outage, and change no other figure."""
+
+from statistics import median
+
+import pytest
+from msgspec.structs import replace
+
+from concur import compare
+from concur.comparison.compare import prepare
+from concur.comparison.run import run
+from concur.faults.catalogue import ClientCrash, Crash, Partition, SlowDisk
+from concur.faults.schedule import Schedule
+from concur.simulate.costs import SERVER, Costs, Cpu
+
+NEAR = {"network": "aws-15:regions=virginia+ohio+canada", "replicas": 3, "clients": 3}
+QUIET = NEAR | {"workload": "ycsb-a:rate_total=3,keys=5", "seconds": 8, "warmup_s": 1}
+LOSS = {"leader": "ohio", "lose": "ohio"}
+
+
+def simulate(protocol, measures="outage", **options):
+    *_, task = prepare(protocol, **QUIET | options).tasks()
+    done = run(replace(task, measures=measures, audited=False))
+    assert done.valid is True
+    return done
+
+
+def median_outage_s(protocol, load):
+    seeds = range(3 if protocol == "raft" else 1)  # its vote may split
+    trials = (simulate(protocol, seeds=[seed], **LOSS | load) for seed in seeds)
+    return median(trial.value("unavailable_s") for trial in trials)
+
+
+def during(fault):
+    return {"faults": Schedule((fault,), fault.at_s + fault.for_s)}
+
+
+@pytest.mark.parametrize("protocol", ["raft", "epaxos", "craq", "etcd", "zookeeper"])
+def test_an_outage_depends_on_neither_the_rate_nor_the_clients(protocol):
+    loads = (
+        {"workload": f"ycsb-a:rate_total={rate},keys=5", "clients": clients}
+        for rate, clients in ((1, 3), (1, 50), (100, 3))
+    )
+    outages_s = [median_outage_s(protocol, load) for load in loads]
+    assert 0.5 < max(outages_s) < 1.25 * min(outages_s)
+
+
+def test_what_idle_clients_see_is_reported_apart():
+    (row,) = compare("etcd", n_jobs=1, **QUIET | LOSS | {"clients": 50}).as_json()["rows"]
+    (loss,) = row["losses"]
+    assert (loss["survived"], loss["outage_source"]) == (True, "probes")
+    assert loss["failed_requests"] > 5
+    assert loss["longest_wait_s"] == pytest.approx(7, rel=0.01)
+    assert loss["latency_ms"]["p99"] < 200
+
+
+def test_probes_change_no_figure_of_the_workload():
+    options = {"faults": "leader-crash", "prices": "example"}
+    probed, alone = (simulate("raft", measures, **options) for measures in ("both", "workload"))
+    changed = {name for name, value in alone.metrics.items() if probed.metrics[name] != value}
+    assert changed == {"unavailable_s", "read_unavailable_s", "write_unavailable_s"}
+    for name in ("bill", "bottleneck", "phases", "operations"):
+        assert getattr(probed, name) == getattr(alone, name)
+
+
+def test_a_trial_ends_soon_after_service_is_back():
+    trial, whole = (simulate("raft", each, seconds=30, **LOSS) for each in ("outage", "both"))
+    assert trial.seconds < 5 < 30 <= whole.seconds
+    assert trial.value("unavailable_s") == whole.value("unavailable_s")
+
+
+@pytest.mark.parametrize(
+    "options", [{"workload": "redis:rate_total=3"}, {"machine": "coordination"}, {"costs": SERVER}]
+)
+def test_other_machines_and_gateways_are_probed(options):
+    done = simulate("raft", **LOSS | options)
+    assert (done.outage_source, done.recovered) == ("probes", True)
+    assert 0.4 < done.value("unavailable_s") < 2
+
+
+def test_a_machine_without_a_harmless_write_has_the_figure_of_its_workload():
+    done = simulate("raft", workload="counter:rate_total=10", **LOSS)
+    assert (done.outage_source, done.recovered) == ("workload", True)
+
+
+@pytest.mark.parametrize("host", ["r1", "r2", "r3"])
+def test_one_shard_that_is_down_is_an_outage(host):
+    crash = during(Crash(at_s=2, for_s=3, host=host))
+    done = simulate("ramp", workload="transactions:rate_total=0.1", **crash)
+    assert 3 <= done.value("write_unavailable_s") < 5
+
+
+@pytest.mark.parametrize("host", ["r1", "r2", "r3"])
+def test_keys_that_only_the_workload_uses_are_not_overlooked(host):
+    options = {"network": "lan", "workload": "uniform:rate_total=30,keys=30"}
+    crash = during(Crash(at_s=2, for_s=4, host=host))
+    assert simulate("dynamo:n=1,r=1,w=1,sloppy=false", **options | crash).value("unavailable_s") > 3
+
+
+def test_a_cluster_that_a_loss_saturates_shows_it():
+    load = {"workload": "uniform:reads=1,updates=0,rate_total=400,keys=5", "clients": 30}
+    done = simulate("craq", "both", costs=Costs(Cpu(3_000_000, 3_000_000)), **LOSS | load)
+    assert done.saturated_at < 400
+    assert done.value("read_unavailable_s") > 0.5 > done.value("write_unavailable_s")
+
+
+def test_slow_service_is_no_lasting_outage():
+    slow = during(SlowDisk(at_s=2, for_s=5, host="r1", factor=40))
+    done = simulate("unreplicated", "both", disk_sync_ms=10, **slow)
+    assert done.longest_wait_s > 0.5
+    assert done.value("unavailable_s") < 1
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        ClientCrash(at_s=2, for_s=3, host="c1"),
+        Partition(at_s=2, for_s=3, groups=(("c1",), ("r1", "r2", "r3"))),
+    ],
+)
+def test_the_trouble_of_one_client_is_no_outage_of_its_region(fault):
+    assert simulate("raft", clients=6, **during(fault)).value("unavailable_s") == 0
+    is_cut_off = isinstance(fault, Partition)
+    assert (simulate("raft", clients=3, **during(fault)).value("unavailable_s") > 3) == is_cut_off
