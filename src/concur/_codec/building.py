@@ -45,28 +45,24 @@ class Builder:
         record = tree.record
         values = {k: parts.pop(f.stored) for k, f in record.fields.items() if f.stored in parts}
         values |= parts
-        absent = [(field, plan) for field, plan in tree.missing if field.stored not in tree]
-        is_untyped = tree.reading is Reading.UNTYPED and type(record) is not Mapped
-        is_dict = self._is_write and tree.instance is None and type(record) is not Mapped
-        is_validated = record.has_validators and (is_untyped or is_dict)
-        for field, _ in absent:
-            if field.default and not is_validated:
-                values[field.name] = field.default.make(values)
-        if is_dict:  # written in place of a record, so the class may change every field
-            tree.missing, absent = (), [*zip(record.fields.values(), tree.plan.parts, strict=True)]
-        if is_untyped:
-            instance = _constructed(tree, values)
-        elif is_validated:
-            instance = construct(record, values)
+        unfilled = [(field, plan) for field, plan in tree.missing if field.stored not in tree]
+        has_class = type(record) is not Mapped
+        if has_class and self._is_write and tree.instance is None:
+            instance = self._from_written_dict(tree, values)
+            tree.missing, unfilled = (), _all_fields(tree)  # the class may change any of them
+        elif has_class and tree.reading is Reading.UNTYPED:
+            instance = _from_stored_dict(tree, values)
         else:
-            instance = self._restored(tree, values, [field.name for field, _ in absent])
-        final = record.values(instance) if absent else values
-        for field, plan in absent:
-            with suppress(Unfit):  # a default need not be storable
-                tree[field.stored] = _tree_of(final[field.name], plan)
-                self._note_added(tree, field, instance)
+            instance = self._restored(tree, values, [field.name for field, _ in unfilled])
+        if unfilled:
+            self._fill(tree, unfilled, instance)
         self.instances.append((instance, tree))
         return instance
+
+    def _from_written_dict(self, tree: Fields, values: dict[str, Any]) -> Any:
+        if tree.record.has_validators:
+            return construct(tree.record, values)
+        return self._restored(tree, values, [*tree.record.fields])
 
     def _restored(self, tree: Fields, values: dict[str, Any], free: list[str]) -> Any:
         record = tree.record
@@ -78,15 +74,21 @@ class Builder:
             )
         written = tree.instance if record.origin in type(tree.instance).__mro__ else None
         strict = self._validates or tree.reading is Reading.VIEW or not tree.given
+        _add_defaults(tree, values)
         instance = restore(record, values, free, strict, written)
-        for name, stored, plan in tree.plan.fields if written is not None and record.hooks else ():
-            is_opaque = stored in tree and any(each.custom for each in plan.reachable)
-            if is_opaque and known(_tree_of(getattr(instance, name), plan)) != known(tree[stored]):
-                problem = Unfit("a hook would change it at each read; assign a new value instead")
-                raise problem.inside(f".{name}")
+        if written is not None and record.hooks:
+            _check_registered_fields(tree, instance)
         defaulted = [name for name in free if getattr(instance, name, None) is values.get(name)]
         record.mark_unset(instance, ",".join([tree.unset or "", *defaulted]))
         return instance
+
+    def _fill(self, tree: Fields, fields: list[tuple[Field, Plan]], instance: Any) -> None:
+        """Copy `fields` from `instance` to its record."""
+        values = tree.record.values(instance)
+        for field, plan in fields:
+            with suppress(Unfit):  # a default need not be storable
+                tree[field.stored] = _tree_of(values[field.name], plan)
+                self._note_added(tree, field, instance)
 
     def _note_added(self, tree: Fields, field: Field, instance: Any) -> None:
         varies = not _is_literal(field.default, getattr(instance, field.name))
@@ -118,12 +120,33 @@ class Builder:
         return all(name in other and self.matches(tree[name], other[name]) for name in names)
 
 
-def _constructed(tree: Fields, values: dict[Any, Any]) -> Any:
+def _all_fields(tree: Fields) -> list[tuple[Field, Plan]]:
+    return [*zip(tree.record.fields.values(), tree.plan.parts, strict=True)]
+
+
+def _add_defaults(tree: Fields, values: dict[str, Any]) -> None:
+    for field, _ in tree.missing:
+        if field.default and field.stored not in tree:
+            values[field.name] = field.default.make(values)
+
+
+def _check_registered_fields(tree: Fields, instance: Any) -> None:
+    """Raise Unfit if a hook has changed an instance of a registered class, which has no undo."""
+    for name, stored, plan in tree.plan.fields:
+        is_opaque = stored in tree and any(each.custom for each in plan.reachable)
+        if is_opaque and known(_tree_of(getattr(instance, name), plan)) != known(tree[stored]):
+            problem = Unfit("a hook would change it at each read; assign a new value instead")
+            raise problem.inside(f".{name}")
+
+
+def _from_stored_dict(tree: Fields, values: dict[Any, Any]) -> Any:
     """Pass an untyped record through its class, and update the tree with the results."""
     record = tree.record
     if tree.unknown and record.forbids_unknown:
         raise Unfit(f"{record.cls.__name__} forbids the fields {[*tree.unknown]!r:.80}")
-    fields = zip(record.fields.values(), tree.plan.parts, strict=True)
+    if not record.has_validators:
+        _add_defaults(tree, values)
+    fields = _all_fields(tree)
     simple = [(f, plan) for f, plan in fields if f.stored in tree.given and not plan.has_records]
     if type(record) is Model:  # its validators expect the input as it was, and know aliases
         values |= {name: tree.given[name] for name in tree.unknown}
