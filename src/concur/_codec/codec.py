@@ -11,12 +11,12 @@ from concur._codec.building import Builder
 from concur._codec.fitting import Fitter
 from concur._codec.leaves import Unfit, plain
 from concur._codec.packing import PLAIN, KeyPacker, Packer, Unpacker, mark_filled, stamped
-from concur._codec.pairing import counterparts, inherited, locate
+from concur._codec.pairing import carry_unknown, counterparts, inherited, locate
 from concur._codec.plans import plan_of
 from concur._codec.quick import pack_exact, unpack_exact
 from concur._codec.records import Renamed
 from concur._codec.trees import Fields, flatten, known, records_in, remember
-from concur._codec.writers import Reading, class_name, warn_of_view, warn_once
+from concur._codec.writers import Reading, class_name, warn_once
 from concur._internal.inputs import DEPTH_MAX
 from concur._internal.nesting import on_any_stack
 from concur.errors import BadInput
@@ -114,10 +114,10 @@ class Written:
             self.tree = fitter.fit(tree, plan)
             if fitter.must_build:
                 Builder(is_write=True, validates=is_new).build(self.tree)
-            _warn_of_hidden_fields(self.tree, self._place)
+            carry_unknown(self.tree, self._place)
             packed = packer.pack(self.tree if is_typed else tree)
-            self.has_unknown = fitter.has_unknown
-            may_stamp = type(self.tree) is Fields and len(packed) > 1 and not fitter.has_unknown
+            self.has_unknown = any(fields.unknown for fields in records_in(self.tree))
+            may_stamp = type(self.tree) is Fields and len(packed) > 1 and not self.has_unknown
         if not (self._stamps and may_stamp):
             return packer.version + _encode(packed)
         data, self.prefix = stamped(packer.version, packed, plan.stamp)
@@ -146,24 +146,15 @@ class Written:
             raise
         except _ERRORS:  # another kind of value has no fields to keep
             return self.data
-        if any(fields.reading is Reading.UNTYPED for fields in records_in(old)):
+        records = [*records_in(old)]
+        if not (self.has_unknown or any(fields.unknown for fields in records)):
+            return self.data
+        if any(fields.reading is Reading.UNTYPED for fields in records):
             with suppress(*_ERRORS):  # ids and items are compared as the program has read them
                 Builder().build(old)
         locate(old, place)
         kept = inherited(self.tree, old)
         return Packer(signs, kept).encode(self.tree) if kept else self.data
-
-
-def _warn_of_hidden_fields(tree: Any, place: Any) -> None:
-    for fields in records_in(tree):
-        origin = fields.origin
-        if origin is not None and origin.unknown and not fields.unknown:
-            key = origin.place
-            while type(key) is tuple:
-                key = key[0]
-            if key is None or key != place:
-                effect = "the fields that it lacks are not copied to another key"
-                warn_of_view(origin.record, origin.writer, effect, "to copy them, omit type=")
 
 
 class Read:

@@ -8,7 +8,7 @@ from concur._codec.leaves import Unfit
 from concur._codec.packing import Inherited
 from concur._codec.records import KEYS as KEYS
 from concur._codec.trees import COLLECTIONS, Fields, Row, known, records_in
-from concur._codec.writers import Reading, after_partial_write, warn_once
+from concur._codec.writers import Reading, after_partial_write, warn_of_view, warn_once
 
 
 class Traits(NamedTuple):
@@ -83,6 +83,39 @@ def _changes_id(new: Fields, old: Fields) -> bool:
     return False
 
 
+def _key_of(stored: Fields) -> Any:
+    """Return the key that a record was read from, or None."""
+    place = stored.place
+    while type(place) is tuple:
+        place = place[0]
+    return place
+
+
+def carry_unknown(tree: Any, key: Any) -> None:
+    """Give the records that are written to `key` the unknown fields that they were read with."""
+    left_behind: set[Fields] = set()
+    for fields in records_in(tree):
+        origin = fields.origin
+        if origin is None:
+            continue
+        if _changes_id(fields, origin):
+            left_behind.update(records_in(origin))
+        if origin in left_behind:
+            fields.origin = None
+            if origin.unknown:
+                warn_once(
+                    f"a {origin.record.cls.__name__} is written under another id than it was read "
+                    "with, so the fields that it lacks are not copied; to copy them, omit type="
+                )
+        elif origin.reading is Reading.OWN or not origin.unknown:
+            fields.unknown = origin.unknown
+        elif key is not None and _key_of(origin) == key:
+            fields.unknown, fields.writer = origin.unknown, after_partial_write(origin.writer)
+        else:
+            effect = "the fields that it lacks are not copied to another key"
+            warn_of_view(origin.record, origin.writer, effect, "to copy them, omit type=")
+
+
 def _source(stored: Fields | None) -> Any:
     return None if stored is None else stored.packed and (stored.place, repr(stored.packed))
 
@@ -130,6 +163,9 @@ def inherited(new: Any, old: Any) -> Inherited:
             sources = [x for x in (was, moved) if x is not None and not _changes_id(fields, x)]
             own = dict(fields.unknown)
         unknown = {name: part for source in sources for name, part in source.unknown.items()}
+        if was and origin and _key_of(origin) != _key_of(was) and _id_of(fields) is None:
+            # A record from another key must not get these in place of the values that it had.
+            unknown = {k: x for k, x in unknown.items() if origin.unknown.get(k, x) == x}
         if unknown or fields.unknown:
             writers = [after_partial_write(source.writer) for source in sources if source.unknown]
             result[fields] = unknown | own, writers[0] if writers else fields.writer

@@ -121,9 +121,7 @@ def _empty_record(instance: Any, record: RecordClass, is_typed: bool) -> Fields 
     tree = Fields()
     tree.record, tree.instance, tree.unset = record, instance, record.unset(instance)
     if has_origin(instance):
-        tree.origin = origin = _origins[id(instance)][1]
-        if origin.reading is Reading.OWN:
-            tree.unknown = origin.unknown
+        tree.origin = _origins[id(instance)][1]
     return tree
 
 

@@ -61,6 +61,26 @@ def test_unknown_fields_follow_only_the_very_instance():
     assert [each.is_admin for each in moved] == [True, False, False]
 
 
+@pytest.mark.parametrize("where", ["same key", "other key"])
+def test_an_instance_with_a_new_id_leaves_its_unknown_fields_behind(where, caplog):
+    old, new = version(("boss", Old)), version(("boss", New), ("paid", bool, False))
+    stored = write(new(7, "bob", New(1, "ann", True), True))
+    clone = read(stored, old)
+    clone.id = 8
+    data = write(clone, over=stored) if where == "same key" else write(clone, place="other")
+    assert read(data, new) == new(8, "bob", New(1, "ann"))
+    assert ["another id" in each for each in caplog.messages] == [True]
+
+
+def test_a_moved_view_does_not_get_the_fields_of_the_record_that_it_displaces():
+    bob = read(write(New(2, "bob")), make_dataclass("Name", [("name", str)]))
+    assert decode(write(bob, over=ANN, place="other")) == {"name": "bob"}
+
+
+def test_a_view_that_is_put_back_after_a_delete_loses_nothing():
+    assert write(read(ANN, Public)) == ANN
+
+
 @pytest.mark.parametrize("stored", [ANN, write(decode(ANN)), encode(decode(ANN))])
 def test_a_view_exposes_nothing_even_after_it_has_written(stored, caplog):
     edited = write(read(stored, Public), over=stored)
