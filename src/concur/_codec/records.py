@@ -11,7 +11,7 @@ from contextlib import suppress
 from copy import deepcopy
 from decimal import Decimal
 from enum import Enum
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from types import MemberDescriptorType
 from typing import (
     Any,
@@ -207,9 +207,16 @@ class RecordClass:
     def construct(self, values: dict[Any, Any]) -> Any:
         """Return the instance that the validators of the class make of untyped `values`."""
         given = values["root"] if getattr(self.cls, "__pydantic_root_model__", False) else values
-        has_aliases = any(each.validation_alias for each in self.cls.__pydantic_fields__.values())
-        options = {"by_name": True} if has_aliases else {}  # needs pydantic 2.11
-        return self.cls.__pydantic_validator__.validate_python(given, strict=False, **options)
+        return self._validate(given, strict=False)
+
+    @cached_property
+    def _validate(self) -> Any:
+        """Pydantic's validator for the class. It takes the names of fields beside their aliases."""
+        validator = self.cls.__pydantic_validator__
+        if "validate_by_name" in sys.modules["pydantic"].ConfigDict.__optional_keys__:  # from 2.11
+            return partial(validator.validate_python, by_name=True)
+        schema = _populated_by_name(self.cls.__pydantic_core_schema__)
+        return sys.modules["pydantic_core"].SchemaValidator(schema).validate_python
 
     @cached_property
     def init_vars(self) -> list[str]:
@@ -435,6 +442,18 @@ class Model(RecordClass):
 
     def set_field(self, instance: Any, name: str, value: Any) -> None:
         (vars(instance) if name in self.fields else instance.__pydantic_extra__)[name] = value
+
+
+def _populated_by_name(schema: Any) -> Any:
+    """Return a copy of a core schema of pydantic, with `populate_by_name` set for its classes."""
+    copy = dict(schema)
+    if "schema" in schema:
+        copy["schema"] = _populated_by_name(schema["schema"])
+    if "definitions" in schema:
+        copy["definitions"] = [*map(_populated_by_name, schema["definitions"])]
+    if "config" in schema:
+        copy["config"] = {**schema["config"], "populate_by_name": True}
+    return copy
 
 
 def _without_context(hook: Any) -> Callable[[Any], Any]:
