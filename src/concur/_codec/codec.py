@@ -10,7 +10,15 @@ import msgspec
 from concur._codec.building import Builder
 from concur._codec.fitting import Fitter
 from concur._codec.leaves import Unfit, plain
-from concur._codec.packing import PLAIN, KeyPacker, Packer, Unpacker, mark_filled, stamped
+from concur._codec.packing import (
+    PLAIN,
+    KeyPacker,
+    Packer,
+    Unpacker,
+    mark_filled,
+    stamped,
+    without_writers,
+)
 from concur._codec.pairing import carry_unknown, counterparts, inherited, locate
 from concur._codec.plans import plan_of
 from concur._codec.quick import pack_exact, unpack_exact
@@ -23,6 +31,8 @@ from concur.errors import BadInput
 
 BYTES_MAX = 3 << 19
 """The size of the largest request that any store takes."""
+
+_NAMED_BYTES_MAX = BYTES_MAX - 4096  # the request also holds the key
 
 _ERRORS = (
     TypeError, ValueError, LookupError, ArithmeticError, AttributeError, NameError, RecursionError,
@@ -49,7 +59,7 @@ class Written:
 
     Unless `is_new`, it may nest deeper than 100 levels, as values of release 0.2 do, and its class
     may reject it. `stamps` asks for a `prefix`, and `place` is the key that it is meant for. Its
-    records name their writers if it `signs`, unless only the names take it past `bytes_max`.
+    records name their writers if it `signs`, unless only the names take it past the size limit.
 
     Attributes
     ----------
@@ -59,11 +69,9 @@ class Written:
         Whether the type has records. If so, `over` gives the encoding that replaces a stored value.
     has_unknown : bool
         Whether the value carries fields that the type does not know.
-    prefix : bytes
-        If not empty, `data` may also replace any stored value that starts with it.
     """
 
-    keeps_fields, has_unknown, prefix = False, False, b""
+    keeps_fields, has_unknown, _stamp = False, False, b""
 
     def __init__(
         self,
@@ -74,22 +82,25 @@ class Written:
         stamps: bool = False,
         place: Any = None,
         signs: bool = True,
-        bytes_max: int = BYTES_MAX - 4096,  # the request also holds the key
     ) -> None:
         self._kind, self._class, self._stamps, self._place = kind, type(value), stamps, place
-        self._signs, self._bytes_max = signs, bytes_max
+        self._signs = signs
         self.data = self._checked(self._write, value, is_new)
+
+    @property
+    def prefix(self) -> bytes:
+        """If not empty, `data` may also replace any stored value that starts with it."""
+        return self._stamp and self.data[: self.data.index(self._stamp) + len(self._stamp)]
+
+    def shorten(self) -> None:
+        """Omit the names of the writers, because the request is too large with them."""
+        self._signs, self.data = False, shortened(self.data)
 
     def _checked(self, function: Callable[..., bytes], *arguments: Any) -> bytes:
         try:
-            data = on_any_stack(function, self._signs, *arguments)
-            if len(data) > self._bytes_max and self._signs:  # earlier releases may have stored it
-                data = on_any_stack(function, False, *arguments)
-                if len(data) <= self._bytes_max:
-                    warn_once(
-                        f"a {self._class.__name__} is too near the size limit to name its writer, "
-                        "so it will be read like a value of release 0.4; split it"
-                    )
+            data = on_any_stack(function, *arguments)
+            if len(data) > _NAMED_BYTES_MAX:
+                data = shortened(data)
             if len(data) <= BYTES_MAX:
                 return data
             problem = (
@@ -99,8 +110,8 @@ class Written:
             problem = "it is nested too deeply" if isinstance(error, RecursionError) else str(error)
         raise BadInput(f"cannot store this {self._class.__name__}: {problem}")
 
-    def _write(self, signs: bool, value: Any, is_new: bool) -> bytes:
-        packer, levels = Packer(signs), DEPTH_MAX if is_new else -1
+    def _write(self, value: Any, is_new: bool) -> bytes:
+        packer, levels = Packer(self._signs), DEPTH_MAX if is_new else -1
         if self._kind is None:
             return packer.encode(flatten(value, False, levels))
         plan = plan_of(self._kind)
@@ -118,10 +129,9 @@ class Written:
             packed = packer.pack(self.tree if is_typed else tree)
             self.has_unknown = any(fields.unknown for fields in records_in(self.tree))
             may_stamp = type(self.tree) is Fields and len(packed) > 1 and not self.has_unknown
-        if not (self._stamps and may_stamp):
-            return packer.version + _encode(packed)
-        data, self.prefix = stamped(packer.version, packed, plan.stamp)
-        return data
+        if self._stamps and may_stamp:
+            packed, self._stamp = stamped(packed, plan.stamp), plan.stamp
+        return packer.version + _encode(packed)
 
     @cached_property
     def tree(self) -> Any:
@@ -135,11 +145,11 @@ class Written:
 
         An instance that was read from another `place`, or another part of it, brings its own.
         """
-        if not self.keeps_fields or (self.prefix and stored.startswith(self.prefix)):
+        if not self.keeps_fields or (self._stamp and stored.startswith(self.prefix)):
             return self.data
         return self._checked(self._merge, stored, place)
 
-    def _merge(self, signs: bool, stored: bytes, place: Any) -> bytes:
+    def _merge(self, stored: bytes, place: Any) -> bytes:
         try:
             old = _tree(stored, self._kind, is_lenient=True)
         except Renamed:
@@ -154,7 +164,7 @@ class Written:
                 Builder().build(old)
         locate(old, place)
         kept = inherited(self.tree, old)
-        return Packer(signs, kept).encode(self.tree) if kept else self.data
+        return Packer(self._signs, kept).encode(self.tree) if kept else self.data
 
 
 class Read:
@@ -266,6 +276,17 @@ def raw(data: bytes) -> Any:
         return decode(data)
     except Undecodable:
         return data
+
+
+def shortened(data: bytes) -> bytes:
+    """Return `data` without the names of its writers, which must not take a write past a limit."""
+    shorter = on_any_stack(without_writers, data)
+    if shorter != data:
+        warn_once(
+            "a write is near or over the size limit, so its records do not name their writers, "
+            "and read like those of release 0.4; split it"
+        )
+    return shorter
 
 
 def with_last_item(data: bytes, item: bytes) -> bytes:

@@ -91,13 +91,26 @@ def is_filled(packed: list[Any] | None, name: Any) -> bool:
     return f"+{name}" in (_note_of(packed or []) or "").split(",")
 
 
-def stamped(version: bytes, packed: list[Any], stamp: bytes) -> tuple[bytes, bytes]:
-    """Return the encoding of a record with its type's `stamp`, and the prefix that ends with that.
+def stamped(packed: list[Any], stamp: bytes) -> list[Any]:
+    """Insert its type's `stamp` into a packed record, and return the record.
 
     Any other writer drops the stamp, and a replica can test for it by comparing bytes.
     """
-    data = version + _encode(_with_note(packed, stamp))
-    return data, data[: data.index(stamp) + len(stamp)]
+    return _with_note(packed, stamp)
+
+
+def without_writers(data: bytes) -> bytes:
+    """Return an encoding without the names of its writers, so no longer than release 0.4's."""
+    todo = [root := _decode(data[1:])]
+    for packed in todo:
+        if type(packed) is not list:
+            continue
+        at = 4 if type(_note_of(packed)) is bytes else 2  # a stamp comes first
+        if packed[0] == DICT and (note := _note_of(packed[at - 2 : at + 2])):
+            rest = note.partition("@")[0].removesuffix(",")
+            packed[at : at + 2] = (rest, packed[1]) if rest else ()
+        todo += packed
+    return data[:1] + _encode(root)
 
 
 Inherited = Mapping[Fields, tuple[Mapping[Any, Any], str | None]]

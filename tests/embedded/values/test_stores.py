@@ -105,6 +105,23 @@ def test_an_added_field_has_one_value_for_all_readers(node):
         assert error.value.args == (job.value,)
 
 
+def test_names_take_no_request_past_its_limit(node):
+    entries, topic = node.dict("large"), node.topic("large")
+    first, second = ({letter * 500_000: 1} for letter in "ab")
+    entries.update({1: first, 2: second})
+    assert entries.cas(1, first, second)
+    with topic.producer("p") as producer, topic.consumer("c") as consumer:
+        producer.send_all([("k", first), ("k", second)])
+        with pytest.raises(BadInput, match="too large"):
+            producer.send_all([("k", first)] * 4)
+        batch = next(consumer)
+        batch.send(topic, first)
+        batch.put(entries, 2, first)
+        assert batch.commit()
+    assert entries.values() == [second, first]
+    assert [each.value for each in topic.read()] == [first, second, first]
+
+
 def test_a_mistyped_entry_stays_and_a_watch_goes_on(node):
     raw, typed = node.dict("bad"), node.dict("bad", type=Old)
     watch = typed.watch(since=raw.put("k", BAD) - 1)
@@ -216,6 +233,9 @@ def test_the_sharded_store_follows_the_rules_and_restores_its_values(tmp_path):
         with Client(where) as client:
             client.transact(lambda t: [t.put(*item) for item in values.items()])
             client.transact(rewrite)
+            wide = {"k" * 8000: 1}  # 70 of them fit a transaction only without names
+            client.transact(lambda t: [t.put(f"wide{n}", wide) for n in range(70)])
+            assert client.snapshot().get_many(["wide0", "wide69"]) == (wide, wide)
             snapshot = client.snapshot()
             found = snapshot.get_many(["blind", "read", "own"], type=New)
             assert found == tuple(New(visits, user.card) for visits in (2, 3, 4))

@@ -14,6 +14,7 @@ import pytest
 from concur import Added, BadInput, Formerly, Undecodable
 from concur._codec.codec import Read, Written, decode, encode
 from concur._codec.writers import warn_once
+from concur.serve.shards.values import unwrap, wrap
 from tests.embedded.values.classes import Box, Cat, Dog
 
 
@@ -230,6 +231,15 @@ def test_records_of_earlier_releases_keep_their_reading(caplog):
 
 
 def test_names_take_no_value_past_its_limit(caplog):
-    bare = encode(cats := [Cat("a")] * 9, list[Cat])
-    assert Written(cats, list[Cat], bytes_max=len(bare)).data == bare
+    cats = [Cat("a")] * 1500
+    assert unwrap(wrap(write(cats, list[Cat]))) == encode(cats, list[Cat])
     assert "size limit" in caplog.text
+    wide = {"k" * 1_000_000: "@"}
+    assert write(wide) == encode(wide)
+
+
+@pytest.mark.parametrize("value", [Cat("@"), Model(amount=1), ["a", "@", "a", {"b": b"", 1: {}}]])
+def test_shortening_keeps_stamps_and_unset_fields(value):
+    named, bare = (Written(value, type(value), stamps=True, signs=x) for x in (True, False))
+    named.shorten()
+    assert (named.data, named.prefix) == (bare.data, bare.prefix)

@@ -12,12 +12,12 @@ from concur._codec import codec
 from concur.embedded.recipes import typed
 from concur.embedded.recipes.base import Recipe
 from concur.embedded.recipes.support import absent, nested, unchanged
-from concur.embedded.store import Event, Item
+from concur.embedded.store import Event, Item, TxnResult
 from concur.embedded.watch import AsyncWatch
 from concur.errors import BadInput, DefiniteError, whole
 from concur.machines.base import INT_MAX, INT_MIN
 from concur.machines.coordination import Add, Compare, Delete, Put, Range, Txn, prefix_end
-from concur.machines.coordination.commands import OPERATIONS_MAX
+from concur.machines.coordination.commands import OPERATIONS_MAX, Operation
 
 if TYPE_CHECKING:
     from concur.embedded.handle import AsyncNode
@@ -123,8 +123,8 @@ class AsyncDict(_Keyed):
     async def _decode(self, item: Item, key: Any) -> Any:
         return await typed.read(self._store, item, self._type, self._place(key))
 
-    def _written(self, key: Any, value: Any, is_new: bool = True) -> codec.Written:
-        return codec.Written(value, self._type, is_new=is_new, stamps=True, place=self._key(key))
+    def _written(self, key: bytes, value: Any, is_new: bool = True) -> codec.Written:
+        return codec.Written(value, self._type, is_new=is_new, stamps=True, place=key)
 
     async def get(self, key: Any, default: Any = None, *, local: bool = False) -> Any:
         """Return the value of `key`, or `default`. With `local`, the value may be stale."""
@@ -138,7 +138,8 @@ class AsyncDict(_Keyed):
         """
         if guard is not None:
             return await self.update({key: value}, guard=guard)
-        stored, written = self.prefix + codec.encode_key(key), self._written(key, value)
+        stored = self.prefix + codec.encode_key(key)
+        written = self._written(stored, value)
         propose = self._node.connection.propose
         if written.keeps_fields:
             result = await typed.write(self._store, {stored: written}, lambda w: propose(*w))
@@ -151,12 +152,15 @@ class AsyncDict(_Keyed):
             raise BadInput(f"{self}: {len(entries)} entries, expected at most {OPERATIONS_MAX}")
         if not isinstance(guard, Compare | None):
             raise BadInput(f"guard: a {type(guard).__name__}, expected `held.guard` of a held lock")
-        values = {self._key(k, is_new=True): self._written(k, v) for k, v in entries.items()}
-        guards = [guard] if guard else []
-        result = await typed.write(
-            self._store,
-            values,
-            lambda puts: self._store.txn(guards, nested(puts) if self._type else puts),
+        stored = {self._key(key, is_new=True): value for key, value in entries.items()}
+        values = {key: self._written(key, value) for key, value in stored.items()}
+
+        async def commit(puts: list[Operation]) -> TxnResult:
+            guards = [guard] if guard else []
+            return await self._store.txn(guards, nested(puts) if self._type else puts)
+
+        result = await typed.within_limit(
+            values.values(), lambda: typed.write(self._store, values, commit)
         )
         if not result.succeeded:
             raise DefiniteError(f"{self}: nothing was written, because the guard no longer holds")
@@ -180,7 +184,7 @@ class AsyncDict(_Keyed):
     async def setdefault(self, key: Any, default: Any = None) -> Any:
         """Set `key` to `default` if it is absent, and return its value."""
         stored = self._key(key, is_new=True)
-        put = Put(stored, self._written(key, default).data)
+        put = Put(stored, self._written(stored, default).data)
         result = await self._store.txn([absent(stored)], [put], [Range(stored)])
         return default if result.succeeded else await self._decode(result.results[0].items[0], key)
 
@@ -191,14 +195,16 @@ class AsyncDict(_Keyed):
         fields that the dict's type knows are compared and replaced.
         """
         stored = self._key(key, is_new=True)
-        new = None if value is MISSING else self._written(key, value)
+        new = None if value is MISSING else self._written(stored, value)
         write = Put(stored, new.data) if new else Delete(stored)
         if expected is MISSING:
             return (await self._store.txn([absent(stored)], [write])).succeeded
-        old = self._written(key, expected, is_new=False)
-        item = await self._store.get(stored) if old.has_unknown else None
+        old = self._written(stored, expected, is_new=False)
+        size = len(old.data) + (len(new.data) if new else 0)
+        reads_first = old.has_unknown or size > codec.BYTES_MAX // 2  # both may not fit a request
+        item = await self._store.get(stored) if reads_first else None
         same = Compare(stored, "value", "==", old.data)
-        if old.has_unknown and not item:
+        if reads_first and not item:
             return False
         while True:
             if item:  # equal values can have different encodings, such as dicts in different orders

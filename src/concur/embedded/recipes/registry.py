@@ -89,7 +89,7 @@ class AsyncRegistry:
         that name. If entering fails, the entry may appear briefly and is then removed.
         """
         key = self._entries.prefix + codec.encode_key(instance)
-        return AsyncRegistration(self._node, key, self._entries._written(instance, value), ttl_s)
+        return AsyncRegistration(self._node, key, self._entries._written(key, value), ttl_s)
 
     async def instances(self, *, local: bool = False) -> dict[str, Any]:
         """Return the values by instance. With `local`, they may be stale."""

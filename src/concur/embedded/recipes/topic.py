@@ -194,11 +194,23 @@ class AsyncTopic(Recipe):
                 )
             self._declared = True
 
-    def _append(self, key: Any, value: Any, turn: int) -> Append:
-        """Return the write of a record. Without a key, `turn` selects the partition."""
+    def _outgoing(self, key: Any, value: Any, turn: int) -> "_Outgoing":
+        """Check a record. Without a key, `turn` selects the partition."""
         spread = turn if key is None else zlib.crc32(codec.encode_key(key))
-        data = codec.encode((key, codec.Written(value, self._type).data))
-        return Append(self._logs[spread % self.partitions], data)
+        return _Outgoing(
+            self._logs[spread % self.partitions], key, codec.Written(value, self._type)
+        )
+
+
+class _Outgoing(NamedTuple):
+    """A record to append to the partition `log`."""
+
+    log: bytes
+    key: Any
+    value: codec.Written
+
+    def operation(self) -> Append:
+        return Append(self.log, codec.encode((self.key, self.value.data)))
 
 
 class AsyncProducer:
@@ -266,11 +278,13 @@ class AsyncProducer:
         async with self._sending:
             number = self.sequence + 1 if sequence is None else sequence
             whole("sequence", number, 1, INT_MAX)
-            writes = nested([self._topic._append(*p, number + at) for at, p in enumerate(pairs)])
-            self.sequence = max(self.sequence, number)
-            await self._deliver(number, writes)
+            outgoing = [self._topic._outgoing(*p, number + at) for at, p in enumerate(pairs)]
+            values = [each.value for each in outgoing]
+            await typed.within_limit(values, lambda: self._deliver(number, outgoing))
 
-    async def _deliver(self, number: int, writes: list[Txn]) -> None:
+    async def _deliver(self, number: int, outgoing: list[_Outgoing]) -> None:
+        writes = nested([each.operation() for each in outgoing])
+        self.sequence = max(self.sequence, number)
         unsure = False
         with suppress(TimeoutError):
             async with asyncio.timeout(self._timeout_s):
@@ -325,21 +339,26 @@ class AsyncBatch:
         self._advance = Put(conditions[0].key, b"%d" % (records[-1].offset + 1))
         self._turns = itertools.count(records[0].offset)
         self._topics: dict[tuple[str, int], AsyncTopic] = {}
-        self._appends: list[Append] = []
+        self._output: list[_Outgoing] = []
         self._puts: dict[bytes, codec.Written] = {}
+
+    @property
+    def _appends(self) -> list[Append]:
+        return [each.operation() for each in self._output]
 
     def send(self, topic: AsyncTopic, value: Any, *, key: Any = None) -> None:
         """Append a record to `topic` when the batch commits."""
         if not isinstance(topic, AsyncTopic):
             raise BadInput(f"send: {topic!r:.60}, expected node.topic(...) before the value")
-        self._appends.append(topic._append(key, value, next(self._turns)))
+        self._output.append(topic._outgoing(key, value, next(self._turns)))
         self._topics.setdefault((topic.name, topic.partitions), topic)
 
     def put(self, target: AsyncDict, key: Any, value: Any) -> None:
         """Set `key` in the dict `target` when the batch commits."""
         if not isinstance(target, AsyncDict):
             raise BadInput(f"put: {target!r:.60}, expected node.dict(...) before the key")
-        self._puts[target._key(key, is_new=True)] = target._written(key, value)
+        stored = target._key(key, is_new=True)
+        self._puts[stored] = target._written(stored, value)
 
     async def commit(self, *operations: Operation) -> bool:
         """Atomically advance the group's offset, and write the output and the store's `operations`.
@@ -354,7 +373,10 @@ class AsyncBatch:
 
         for topic in self._topics.values():
             await topic._declare()
-        return await typed.write(self._store, self._puts, commit, may_abort=bool(operations))
+        return await typed.within_limit(
+            [*(each.value for each in self._output), *self._puts.values()],
+            lambda: typed.write(self._store, self._puts, commit, may_abort=bool(operations)),
+        )
 
 
 class AsyncConsumer:

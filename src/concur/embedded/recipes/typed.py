@@ -5,7 +5,7 @@ The replicas check this, so the common case takes one round trip.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, TypeVar
 
@@ -13,9 +13,9 @@ from concur._codec.codec import Read, Undecodable, Written
 from concur.embedded.errors import cause_of
 from concur.embedded.recipes.support import absent, unchanged
 from concur.embedded.store import AsyncStore, Item
-from concur.errors import CommandRefused, DefiniteError, IndefiniteError
+from concur.errors import BadInput, CommandRefused, DefiniteError, IndefiniteError
 from concur.machines.coordination import Put, Range, Txn
-from concur.machines.coordination.commands import FUTURE_REVISION, Operation
+from concur.machines.coordination.commands import FUTURE_REVISION, REQUEST_TOO_LARGE, Operation
 from concur.machines.coordination.guarded import ABORT, put_if_prefix
 
 T = TypeVar("T")
@@ -62,6 +62,18 @@ async def complete(store: AsyncStore, item: Item, data: bytes) -> Item | None:
     return next((x for x in newer if x.create_revision == item.create_revision), None)
 
 
+async def within_limit(values: Iterable[Written], send: Callable[[], Awaitable[T]]) -> T:
+    """Call `send`. If its request is too large, shorten its `values` and call it once more."""
+    try:
+        return await send()
+    except BadInput as error:
+        if REQUEST_TOO_LARGE not in str(error):
+            raise
+    for value in values:
+        value.shorten()
+    return await send()
+
+
 async def write(
     store: AsyncStore,
     values: Mapping[bytes, Written],
@@ -76,9 +88,9 @@ async def write(
     writes: dict[bytes, Operation] = {}
     unseen = []
     for key, value in values.items():
-        put = Put(key, value.data, lease)
-        writes[key] = put_if_prefix(put, value.prefix) if value.prefix else put
-        if value.keeps_fields and not value.prefix:
+        put, prefix = Put(key, value.data, lease), value.prefix
+        writes[key] = put_if_prefix(put, prefix) if prefix else put
+        if value.keeps_fields and not prefix:
             unseen.append(key)
     refused = None
     while True:

@@ -340,7 +340,7 @@ class AsyncTransaction:
             return
         before = self.writes.get(key) or (self.reads[key].value if key in self.reads else None)
         try:
-            written = values.written(key, value, type)
+            written = codec.Written(value, type or values.type_of(value), place=key)
             data = written.over(values.unwrap(before), key) if before else written.data
             self._write(key, encode(value) if values.is_plain(value) else values.wrap(data))
         except BadInput as error:
@@ -352,12 +352,17 @@ class AsyncTransaction:
     def _write(self, key: str, data: bytes) -> None:
         before = self.writes.get(key)
         size = self._written_bytes + len(data) + (-len(before) if before else len(key))
+        writes = {key: data}
+        if size > WRITTEN_BYTES_MAX:
+            writes = {k: values.shortened(each) for k, each in (self.writes | writes).items()}
+            size = sum(len(k) + len(each) for k, each in writes.items())
         if size > WRITTEN_BYTES_MAX or len(self.writes) + (before is None) > KEYS_MAX:
             raise BadInput(
                 f"a transaction writes over {KEYS_MAX:,} keys or {WRITTEN_BYTES_MAX >> 20} MiB; "
                 "split it"
             )
-        self.writes[key], self._written_bytes = data, size
+        self.writes.update(writes)
+        self._written_bytes = size
 
     def delete(self, key: str) -> None:
         """Remove `key`, which may be absent, when the transaction commits."""

@@ -68,17 +68,18 @@ def _undeclared_parts(value: Any) -> Iterable[Any]:
     return parts
 
 
-def written(key: str, value: Any, kind: Any) -> codec.Written:
-    """Return the checked copy of a value for `key`. Raises BadInput."""
-    room = VALUE_LENGTH_MAX - len(MARK)
-    return codec.Written(value, kind or type_of(value), place=key, bytes_max=room)
-
-
 def wrap(encoding: bytes) -> bytes:
     """Return the stored form of an encoded value. Raises BadInput if it is too large."""
+    if len(MARK) + len(encoding) > VALUE_LENGTH_MAX:
+        encoding = codec.shortened(encoding)
     if problem := scalar_error(MARK + encoding, VALUE_LENGTH_MAX):
         raise BadInput(problem)
     return encode(MARK + encoding)
+
+
+def shortened(data: bytes) -> bytes:
+    """Return a stored value without the names of its writers."""
+    return wrap(codec.shortened(unwrap(data))) if is_marked(decode(data, Any)) else data
 
 
 def unwrap(data: bytes) -> bytes:
