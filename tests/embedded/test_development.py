@@ -48,7 +48,7 @@ def test_an_edited_method_runs_on_the_stored_data_only_on_request(tmp_path):
         add(tmp_path, tally(10))
     assert add(tmp_path, tally(10), accept_edits=True) == 11
     assert add(tmp_path, tally(100), accept_edits=True) == 111
-    assert add(tmp_path, tally(1)) == 112
+    assert add(tmp_path, tally(100)) == 211
 
 
 def test_an_edited_field_is_refused_and_loses_nothing(tmp_path):
@@ -207,12 +207,9 @@ def test_a_pyinstaller_bundle_starts_a_node(tmp_path):
     (hooks,) = pkgutil.resolve_name(project["entry-points"]["pyinstaller40"]["hook-dirs"])()
     (tmp_path / "app.py").write_text(TALLY + BUNDLED)
     # Other libraries import these if they are installed, which would take minutes to analyze.
-    unused = ("dask", "distributed", "numpy", "IPython", "pygments", "setuptools", "pytest")
-    options = [
-        "--onefile",
-        f"--additional-hooks-dir={hooks}",
-        *map("--exclude-module={}".format, unused),
-    ]
+    unused = "dask distributed django hypothesis IPython numpy PIL pygments pytest setuptools"
+    options = ["--onefile", f"--additional-hooks-dir={hooks}"]
+    options += [f"--exclude-module={name}" for name in unused.split()]
     output(tmp_path, sys.executable, "-m", "PyInstaller", *options, "app.py")
     build = f"{concur.compiled.BUILD} {concur.__version__}"
     assert output(tmp_path, tmp_path / "dist/app") == f"started\n1 1 {build}\n"

@@ -203,7 +203,7 @@ def test_no_module_is_dead() -> None:
     """Each module is imported, run or documented; a package that lists itself uses all its own."""
     used = {"concur", "concur.cli", "concur.testing"}
     for module, path in modules().items():
-        if module.endswith("__main__"):
+        if module.endswith("__main__") or within(module, "concur.embedded.pyinstaller"):
             used.add(module)
         for imported, _ in imports_of(module):
             if imported != module:
