@@ -15,7 +15,6 @@ import pytz
 import concur
 from tests.embedded.objects.harness import Replica
 from tests.embedded.objects.probes import action, box
-from tests.embedded.objects.test_values import start as start
 
 
 class Spot(NamedTuple):

@@ -77,11 +77,6 @@ class Row(TypedDict):
 Access = Flag("Access", "READ WRITE")
 
 
-@pytest.fixture(params=["cluster", "local"])
-def start(request):
-    return lambda cls: cls() if request.param == "local" else Replica({"it": cls})["it"]
-
-
 @pytest.mark.parametrize(
     ("hint", "value"),
     [
