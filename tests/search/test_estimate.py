@@ -97,7 +97,7 @@ def test_it_says_what_arithmetic_cannot_tell(protocol, options, caution):
         (["raft", "zab"], {}, "expected one protocol"), ("raft", {"leader": "mars"}, "no region"),
         ("raft", {"replicas": 0}, "replicas"), ("raft", {"survive": "all"}, "survive"),
         ("epaxos", {"witness": "tokyo"}, "cannot have witnesses"),
-        (Raft(witnesses=("r3",)), {}, "witness="),
+        (Raft(witnesses=("r3",)), {}, "witness="), ("raft", {"faults": "gremlins"}, "gremlins"),
         ("raft", {"workload": "ycsb-a", "prices": "example"}, "fixed load"),
     ],
 )  # fmt: skip

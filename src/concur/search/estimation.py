@@ -7,6 +7,7 @@ from typing import Any
 from concur._internal.notebook import Frame
 from concur.base import Protocol
 from concur.comparison.candidates import Candidate, Named, candidate, chosen, with_served_workload
+from concur.comparison.faults import shared_schedule
 from concur.comparison.phases import LATENCIES, ByRegion
 from concur.comparison.placement import Placement, election_warnings, place
 from concur.comparison.setting import Setting, replica_count, setting_and_notes
@@ -97,6 +98,11 @@ def estimate(
         given = with_served_workload(one, given)
     given.check_prices()
     (one,), _ = chosen(one, given)
+    # Faults are not estimated, but a mistake in them should not wait for `compare`.
+    sizes = given.sizes(one.replicas or given.replicas)
+    shared_schedule(
+        asked.faults, [one.protocol], seed=0, seconds=given.seconds, network=given.network, **sizes
+    )
     return _Estimation(one, asked, given).result()
 
 
