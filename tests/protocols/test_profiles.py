@@ -199,19 +199,23 @@ def test_a_lost_write_is_no_downtime_once_later_writes_succeed():
         assert downtime.metrics()["unavailable_s"] == (end - 1000) / 1e9
 
 
-def search(name, **options):
-    found = ProtocolSearch(name, replicas=3, survive=0, n_jobs=1, placements=1, **options)
+def search(name, survive=0, **options):
+    found = ProtocolSearch(name, replicas=3, survive=survive, n_jobs=1, placements=1, **options)
     return found.fit(
         network=WAN, workload="ycsb-a:rate=10,keys=5", clients=3, seconds=3, leader="virginia"
     )
 
 
-def test_a_requirement_must_hold_with_every_leader(tmp_path):
-    best = search("zookeeper").best_
+def test_a_requirement_must_hold_with_every_leader(monkeypatch):
+    """Only one placement survives a region. Its losses would fail the bound first."""
+    monkeypatch.setattr("concur.search.evidence.loss_tasks", lambda *_: [])
+    best = search("zookeeper", "region").best_
     assert best.deployment.protocol.heartbeat_s == ZooKeeper().heartbeat_s
     first, *others = (row.write_latency_ms_p50 for row in best.leaders)
     assert {row.leader_region for row in best.leaders} == {*best.deployment.regions}
-    found = search("zookeeper", require=f"write_latency_ms_p50<{(first + max(others)) / 2}")
+    found = search(
+        "zookeeper", "region", require=f"write_latency_ms_p50<{(first + max(others)) / 2}"
+    )
     assert found.best_ is None
     assert "with the leader in" in found.result_.trials[0].reason
 

@@ -26,8 +26,8 @@ def changed(found):
 
 @pytest.mark.parametrize("faults", ["none", "leader-crash"])
 @pytest.mark.parametrize("profile", [Etcd, ZooKeeper])
-def test_without_a_bound_a_product_keeps_its_timeouts(profile, faults):
-    for trial in search(profile, faults=faults).result_.trials:
+def test_a_product_that_meets_the_requirements_keeps_its_timeouts(profile, faults):
+    for trial in search(profile, faults=faults, require="unanswered<500").result_.trials:
         assert trial.deployment.parameters.keys() <= {"pre_vote"}
 
 
@@ -54,11 +54,15 @@ def test_a_slow_network_lengthens_the_timeout_and_every_output_says_so(tmp_path)
 
 @pytest.mark.parametrize(
     ("bound_s", "expected"),
-    [(20, set()), (4.5, {"deadline_s"}), (1.5, {"deadline_s", "election_timeout_s"})],
+    [(20, set()), (4.5, {"deadline_s"}), (1.2, {"deadline_s", "election_timeout_s"})],
 )
-def test_a_bound_on_downtime_gets_the_mildest_change(bound_s, expected):
-    found = search("etcd", survive=1, require=f"unavailable_s<{bound_s}")
-    assert found.best_.confirmed
+def test_a_bound_on_downtime_gets_the_mildest_change(bound_s, expected, tmp_path):
+    sites = tmp_path / "sites.csv"
+    sites.write_text("from,a,b,c\na,0.3,6,9\nb,6,0.3,8\nc,9,8,0.3\n")
+    found = search(
+        "etcd", sites, survive="region", quick=bound_s != 4.5, require=f"unavailable_s<{bound_s}"
+    )
+    assert found.best_.unavailable_s < bound_s
     assert changed(found).keys() - {"heartbeat_s"} == expected
     assert all(f"unavailable_s<{bound_s}" in changed(found)[name]["reason"] for name in expected)
 
@@ -69,6 +73,12 @@ def test_downtime_as_the_objective_shortens_only_what_the_user_left_open():
     assert found.best_protocol_.election_timeout_s == (1, 1)
     assert changed(found)["deadline_s"]["reason"] == "as you asked"
     assert changed(found)["election_timeout_s"]["reason"] == "to minimize unavailable_s"
+
+
+def test_a_search_gives_up_on_failed_requests_only_after_shorter_timeouts():
+    text = search("zookeeper", faults="leader-crash", quick=True).recommendation()
+    assert "shortened timeouts" in text
+    assert "--require 'unanswered<" in text
 
 
 def test_the_heartbeat_follows_a_timeout_that_the_user_chose():

@@ -1,6 +1,5 @@
 """`Profile`: a protocol that stands for another product in the simulator, such as etcd."""
 
-import math
 from collections.abc import Container, Iterable, Mapping
 from typing import Any, ClassVar, NamedTuple, Self
 
@@ -117,7 +116,7 @@ class Profile(HeartbeatProtocol):
         deadline_s = max(limit_s, self.least_deadline_s(context))
         if "deadline_s" in free and deadline_s < self.deadline_s:
             shorter = shorter.set_params(deadline_s=deadline_s)
-        network_s = math.ceil(10 * ROUND_TRIPS_MIN * context.round_trip_s) / 10
+        network_s = _units(ROUND_TRIPS_MIN * context.round_trip_s, 0.1) / 10
         timeout_s = max(limit_s, network_s, self.election_s_min)
         if "heartbeat_s" not in free:
             timeout_s = self._in_whole_ticks(timeout_s)
@@ -134,7 +133,7 @@ class Profile(HeartbeatProtocol):
         return self.clone().set_params(heartbeat_s=round(timeout_s / HEARTBEATS, 6))
 
     def _in_whole_ticks(self, timeout_s: float) -> float:
-        ticks = max(math.ceil(round(timeout_s / self.tick_s, 6)), self.election_ticks_min)
+        ticks = max(_units(timeout_s, self.tick_s), self.election_ticks_min)
         return round(ticks * self.tick_s, 6)
 
     def _timeout_range(self, timeout_s: float) -> tuple[float, float]:
@@ -166,6 +165,12 @@ def round_up_s(seconds: float) -> float:
     digits, exponent = f"{seconds:e}".split("e")
     whole, fraction = divmod(float(digits), 1)
     return float(f"{whole + (fraction > 0)}e{exponent}")
+
+
+def _units(value: float, unit: float) -> int:
+    """Return how many `unit`s it takes to reach `value`."""
+    whole, fraction = divmod(round(value / unit, 6), 1)
+    return int(whole) + (fraction > 0)
 
 
 def _is_multiple(value: float, unit: float) -> bool:

@@ -327,7 +327,7 @@ class Etcd(Profile, Raft):
             "initial-cluster": ",".join(f"{name}={own[1]}" for name, own in urls.items()),
         }
         # A default that is written out would override the better one of a later version.
-        defaults = Etcd()._tuning()
+        defaults = Etcd(**{name: one.default for name, one in Etcd.parameters.items()})._tuning()
         settings |= {key: value for key, value in self._tuning().items() if value != defaults[key]}
         return "".join(
             f"{key}: {msgspec.json.encode(value).decode()}\n" for key, value in settings.items()

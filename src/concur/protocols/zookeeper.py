@@ -358,7 +358,7 @@ class ZooKeeper(Profile, Zab):
             settings["minSessionTimeout"] = self.session_timeout_ms
         if (longest_ms := max(SESSION_MS_MAX, self.session_timeout_ms)) > 20 * tick_ms:
             settings["maxSessionTimeout"] = longest_ms
-        if self.snapshot_every != ZooKeeper().snapshot_every:
+        if self.snapshot_every != self.parameters["snapshot_every"].default:
             settings["snapCount"] = self.snapshot_every
         return settings
 

@@ -29,6 +29,7 @@ from concur.search.objective import BY_REGION, DOWNTIMES, SCORE, shown, value_of
 from concur.search.reproduction import parameter_text, specification
 from concur.search.results import SURVIVE, SearchResult, Trial, latency_by_region, tie_reason
 from concur.search.space import overloaded_servers, undeployable
+from concur.search.timeouts import fails_too_often
 
 VIOLATIONS_MAX = 3
 """The most violations that are described; the rest are only counted."""
@@ -384,6 +385,8 @@ def rivals(found: SearchResult, best: Trial) -> Iterator[str]:
         yield "No runner-up was measured as thoroughly and met the requirements."
         return
     yield f"Runner-up: {name(others[0], best)}. {_difference(found, others[0], best)}"
+    if best.row.durable:
+        yield from plain.memory_only([others[0].row])
     if found.objective.requirements and not others[0].confirmed:
         yield "The requirements are not confirmed for the runner-up."
     other = next((t for t in others if t.row.protocol != best.row.protocol), others[0])
@@ -421,6 +424,10 @@ def nothing_found(found: SearchResult) -> Iterator[str]:
     elif missing:
         when = " in a quick search" if found.provisional else " so far" * (not found.complete)
         yield f"None found{when} that meets the requirements.{nearest}"
+        if missing[0].deployment.shortened_for:
+            yield f"That is with shortened timeouts: {specification(missing[0])}."
+        if fails_too_often(found.objective, missing[0]):
+            yield "To accept failed requests, bound them, as in --require 'unanswered<500'."
         if untested := sum(trial.acceptable and trial.noise is None for trial in found.trials):
             yield f"{counted(untested, 'lower-ranked candidate')} ran only without losses."
         yield "One may still exist. " + ("Search without --quick." if found.provisional else WIDER)

@@ -8,10 +8,11 @@ import math
 from msgspec.structs import replace
 
 from concur._internal.plural import listed
+from concur.comparison.phases import FAILED_SHARE_MAX
 from concur.parts.profile import Profile
 from concur.search.defaults import context_of
 from concur.search.evaluator import Evaluator
-from concur.search.objective import BY_REGION, DOWNTIMES, Requirement
+from concur.search.objective import BY_REGION, DOWNTIMES, Objective
 from concur.search.results import Trial
 from concur.search.space import Deployment
 
@@ -48,11 +49,16 @@ def _steps(evaluator: Evaluator, trial: Trial) -> list[Deployment]:
     profile, can_fail = one.protocol, evaluator.survive or evaluator.has_faults
     if not (isinstance(profile, Profile) and can_fail and trial.row.valid is True):
         return []
-    missed = _missed(evaluator, trial)
+    missed = [bound for bound in goal.requirements if bound.miss(trial.row)]
+    affected = AFFECTED_BY_FAULTS if evaluator.has_faults else tuple(DOWNTIMES)
     if goal.metric in DOWNTIMES:
         reason = f"to minimize {goal.metric}"
+    elif any(bound.metric not in affected for bound in missed):
+        return []
     elif missed:
         reason = f"as the defaults fail {listed([str(bound) for bound in missed])}"
+    elif evaluator.has_faults and fails_too_often(goal, trial):
+        reason = f"as over {FAILED_SHARE_MAX:.0%} of the requests fail with the defaults"
     else:
         return []
     outage_s = min((b.bound for b in missed if b.metric in DOWNTIMES), default=math.inf)
@@ -65,8 +71,9 @@ def _steps(evaluator: Evaluator, trial: Trial) -> list[Deployment]:
     return steps
 
 
-def _missed(evaluator: Evaluator, trial: Trial) -> list[Requirement]:
-    """Return the bounds that a trial misses, unless a quicker failover cannot mend them all."""
-    missed = [bound for bound in evaluator.objective.requirements if bound.miss(trial.row)]
-    affected = AFFECTED_BY_FAULTS if evaluator.has_faults else tuple(DOWNTIMES)
-    return missed if all(bound.metric in affected for bound in missed) else []
+def fails_too_often(goal: Objective, trial: Trial) -> bool:
+    """Return whether a trial breaks the limit on failed requests that holds without a bound."""
+    failed, answered = trial.row.unanswered or 0.0, trial.row.commands or 0.0
+    if not trial.misses or {"unanswered", "rejected"} & set(goal.metrics):
+        return False
+    return failed > FAILED_SHARE_MAX * (failed + answered)
