@@ -20,7 +20,7 @@ from concur._codec.packing import (
     without_writers,
 )
 from concur._codec.pairing import carry_unknown, counterparts, inherited, locate
-from concur._codec.plans import plan_of
+from concur._codec.plans import Plan, plan_of
 from concur._codec.quick import pack_exact, unpack_exact
 from concur._codec.records import Renamed
 from concur._codec.trees import Fields, flatten, known, records_in, remember
@@ -120,7 +120,7 @@ class Written:
             packed = pack_exact(value, plan, packer)
             may_stamp = plan.record is not None
         except _ERRORS:
-            is_typed = plan.has_classes
+            packer, is_typed = Packer(self._signs), plan.has_classes
             tree, fitter = flatten(value, is_typed, levels), Fitter()
             self.tree = fitter.fit(tree, plan)
             if fitter.must_build:
@@ -129,6 +129,7 @@ class Written:
             packed = packer.pack(self.tree if is_typed else tree)
             self.has_unknown = any(fields.unknown for fields in records_in(self.tree))
             may_stamp = type(self.tree) is Fields and len(packed) > 1 and not self.has_unknown
+        packed = packer.finish(packed)
         if self._stamps and may_stamp:
             packed, self._stamp = stamped(packed, plan.stamp), plan.stamp
         return packer.version + _encode(packed)
@@ -204,7 +205,7 @@ class Read:
             self.value = unpack_exact(source.packed, plan, source)
             return
         fitter = Fitter(source)
-        self.tree = fitter.fit(source.unpack(source.packed), plan)
+        self.tree = fitter.fit(_unpacked(source, plan), plan)
         if fitter.has_unknown:
             locate(self.tree, place)
         if later:
@@ -242,12 +243,21 @@ def _completed(source: Unpacker, added: list[tuple[Fields, str]]) -> bytes:
             fields.packed += name, packer.pack(fields[name])
             if class_name(fields.writer) not in fields.record.names:
                 mark_filled(fields.packed, name)
-    return packer.version + _encode(source.packed)
+    packer.name_plain_dicts()
+    whole = Packer(signs=True)
+    return packer.version + _encode(whole.finish(whole.repack(source.packed)))
 
 
 def _tree(data: bytes, kind: Any, is_lenient: bool = False) -> Any:
-    source = Unpacker(data, kind)
-    return Fitter(source, is_lenient).fit(source.unpack(source.packed), plan_of(kind or Any))
+    source, plan = Unpacker(data, kind), plan_of(kind or Any)
+    return Fitter(source, is_lenient).fit(_unpacked(source, plan), plan)
+
+
+def _unpacked(source: Unpacker, plan: Plan) -> Any:
+    value = source.unpack(source.packed)
+    if plan.has_records:
+        source.expand_mark()
+    return value
 
 
 def _added(fields: Fields) -> list[str]:

@@ -10,9 +10,14 @@ A dict may repeat its first key, if that is a str. Every release decodes the las
 ones can hold notes: a type's stamp as bytes, and then a str such as "age,+card,@User". That lists a
 model's unset fields, the fields that readers of other classes have filled in, and the writer.
 Release 0.4 takes all three for unset fields, and ignores the names that its model lacks.
+
+Plain dicts share one mark: if the note of a value's first dict starts with "=7,", its seven dicts
+without a note are plain. Release 0.4 also writes records without a note, in two ways. A write packs
+the first dict anew, which drops the mark. A reader adds defaults in place, and any record among
+those makes the count wrong, which voids the mark.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
@@ -38,6 +43,7 @@ _CONTAINERS = {tag: kind for kind, tag in TAGS.items()}
 _SCALARS = SCALARS - {int}
 _TEXTS: dict[type, int] = {TIMES[1]: _DATE, Decimal: _DECIMAL, UUID: _UUID}
 _PLAIN_DIGITS_MAX = 40
+_DICT_NOTE = "@" + DICT_WRITER
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
@@ -78,6 +84,27 @@ def _note_of(packed: list[Any]) -> Any:
     )
 
 
+def _takes_note(packed: list[Any]) -> bool:
+    return len(packed) > 1 and packed[0] == DICT and type(packed[1]) is str
+
+
+def _dicts_in(root: Any) -> Iterator[list[Any]]:
+    """Yield the packed dicts that can hold a note, outermost first."""
+    todo = [root] if type(root) is list else []
+    for packed in todo:
+        if _takes_note(packed):
+            yield packed
+        todo += [part for part in packed if type(part) is list]
+
+
+def _split_mark(note: str) -> tuple[int, str]:
+    """Return the number of plain dicts that a note marks, and the rest of the note."""
+    if not (note.startswith("=") and "@" in note):
+        return 0, note
+    count, _, rest = note[1:].partition(",")
+    return int(count), rest
+
+
 def mark_filled(packed: list[Any], name: str) -> None:
     """Note in a packed record that the field `name` is from a reader, and not from its writer."""
     if _note_of(packed) is None:
@@ -101,15 +128,12 @@ def stamped(packed: list[Any], stamp: bytes) -> list[Any]:
 
 def without_writers(data: bytes) -> bytes:
     """Return an encoding without the names of its writers, so no longer than release 0.4's."""
-    todo = [root := _decode(data[1:])]
-    for packed in todo:
-        if type(packed) is not list:
-            continue
+    root = _decode(data[1:])
+    for packed in _dicts_in(root):
         at = 4 if type(_note_of(packed)) is bytes else 2  # a stamp comes first
-        if packed[0] == DICT and (note := _note_of(packed[at - 2 : at + 2])):
-            rest = note.partition("@")[0].removesuffix(",")
+        if note := _note_of(packed[at - 2 : at + 2]):
+            rest = _split_mark(note)[1].partition("@")[0].removesuffix(",")
             packed[at : at + 2] = (rest, packed[1]) if rest else ()
-        todo += packed
     return data[:1] + _encode(root)
 
 
@@ -120,22 +144,64 @@ Inherited = Mapping[Fields, tuple[Mapping[Any, Any], str | None]]
 class Packer:
     """Converts one tree to scalars and lists. `version` is the least that can hold it.
 
-    If it `signs`, each dict and record names its writer.
+    If it `signs`, each record names its writer, and `finish` marks the plain dicts.
     """
 
     version = PLAIN
+    _has_unnamed = False  # a record of an earlier release, which a mark would turn into a dict
 
     def __init__(self, signs: bool = False, inherited: Inherited | None = None) -> None:
         self._signs, self._inherited = signs, inherited or {}
+        self._plain: list[list[Any]] = []
 
     def noted(self, packed: list[Any], writer: str | None, unset: str | None = None) -> list[Any]:
-        """Insert the note into a packed dict, and return the dict."""
+        """Insert the note into a packed record, and return the record."""
         if writer is None or not self._signs:
+            self._has_unnamed = True
             return _with_note(packed, unset)
         return _with_note(packed, f"{unset},@{writer}" if unset else "@" + writer)
 
+    def plain_dict(self, items: list[Any]) -> list[Any]:
+        """Return the packed form of a plain dict. `items` alternates packed keys and values."""
+        packed = [DICT, *items]
+        if items and type(items[0]) is str:
+            self._plain.append(packed)
+        return packed
+
+    def name_plain_dicts(self) -> None:
+        """Give each plain dict its own note, in place of a mark."""
+        for packed in self._plain:
+            _with_note(packed, _DICT_NOTE)
+
+    def finish(self, root: Any) -> Any:
+        """Mark the plain dicts in `root`, which holds all that was packed, and return it."""
+        if not (self._signs and self._plain):
+            return root
+        if self._has_unnamed:
+            self.name_plain_dicts()
+            return root
+        first, count = next(_dicts_in(root)), len(self._plain)
+        if _note_of(first) is None:
+            _with_note(first, _DICT_NOTE)
+            count -= 1
+        if count:
+            first[2] = f"={count},{first[2]}"
+        return root
+
+    def repack(self, packed: Any) -> Any:
+        """Return a copy of a stored part, whose mark `Unpacker.expand_mark` has replaced."""
+        if type(packed) is not list:
+            return packed
+        copy = [*map(self.repack, packed)]
+        if _takes_note(copy):
+            note = _note_of(copy) or ""
+            if note == _DICT_NOTE:
+                return self.plain_dict(copy[3:])
+            self._has_unnamed |= "@" not in note
+        return copy
+
     def encode(self, tree: Any) -> bytes:
-        packed = self.pack(tree)
+        packed = self.finish(self.pack(tree))
         return self.version + _encode(packed)
 
     def pack(self, value: Any) -> Any:
@@ -147,12 +213,14 @@ class Packer:
                 return value
             return [_BIG_INT, value.to_bytes(value.bit_length() // 8 + 1, signed=True)]
         if kind is dict or kind is Named or kind is Fields:
-            writer, unset = getattr(value, "writer", DICT_WRITER), None
+            writer, unset = DICT_WRITER if kind is dict else value.writer, None
             if kind is Fields:
                 value, writer, unset = self._whole(value)
             parts = chain.from_iterable(value.items())
-            packed = [DICT, *[x if type(x) in _SCALARS else self.pack(x) for x in parts]]
-            return self.noted(packed, writer, unset)
+            items = [x if type(x) in _SCALARS else self.pack(x) for x in parts]
+            if kind is dict:
+                return self.plain_dict(items)
+            return self.noted([DICT, *items], writer, unset)
         if kind is list or kind is tuple or kind is Row:
             return [_LIST if kind is list else _TUPLE, *map(self.pack, value)]
         if kind in TAGS:  # records are dicts to a reader without a type, and no set holds those
@@ -166,7 +234,7 @@ class Packer:
             return self.pack(value[0])
         if kind is _Kept:
             self.version = max(self.version, value.version)
-            return value.packed
+            return self.repack(value.packed)
         if isinstance(value, tuple):  # this and the rest are results of a type's conversions
             return self.pack(tuple(value))
         return msgspec.to_builtins(value, builtin_types=(bytearray,), enc_hook=str)
@@ -211,6 +279,8 @@ class Unpacker:
     `dicts` has the packed form of each dict, by identity.
     """
 
+    _is_expanded = False
+
     def __init__(self, data: bytes, kind: Any) -> None:
         self.version, self._kind = data[:1], kind
         if self.version not in (PLAIN, _RICH):
@@ -222,8 +292,24 @@ class Unpacker:
             del packed[1:3]  # the stamp
             self._unnamed = EVERY_CLASS
 
+    def expand_mark(self) -> None:
+        """Replace the mark by a note in each plain dict. Only readers of records need those."""
+        if self._is_expanded:
+            return
+        self._is_expanded = True
+        dicts = _dicts_in(self.packed)
+        first = next(dicts, [])
+        count, note = _split_mark(_note_of(first) or "")
+        if not count:
+            return
+        first[2] = note
+        bare = [packed for packed in dicts if _note_of(packed) is None]
+        if len(bare) == count:
+            for packed in bare:
+                _with_note(packed, _DICT_NOTE)
+
     def notes(self, packed: list[Any]) -> tuple[str | None, str]:
-        """Return the writer of a packed dict, and the rest of its note."""
+        """Return the writer of a packed dict, and the rest of its note. See `expand_mark`."""
         unset, is_signed, writer = (_note_of(packed) or "").partition("@")
         return writer if is_signed else self._unnamed, unset.removesuffix(",")
 

@@ -11,7 +11,7 @@ from concur._codec.plans import Plan, plan_of
 from concur._codec.records import CLASS, record_class
 from concur._codec.restoring import restore
 from concur._codec.trees import flatten, has_origin
-from concur._codec.writers import DICT_WRITER, EVERY_CLASS
+from concur._codec.writers import EVERY_CLASS
 
 LEVELS_MAX = 16
 _BARE = SCALARS - {int}
@@ -55,7 +55,7 @@ def pack_exact(value: Any, plan: Plan, packer: Packer, levels: int = LEVELS_MAX)
     if kind is dict and not plan.parts[0].has_records:
         pairs = [pair for item in value.items() for pair in zip(item, plan.parts, strict=True)]
         items = [pack_exact(item, part, packer, levels) for item, part in pairs]
-        return packer.noted([DICT, *items], DICT_WRITER)
+        return packer.plain_dict(items)
     if kind is list or kind is tuple:
         return [TAGS[kind], *[pack_exact(item, part, packer, levels) for item in value]]
     raise LookupError
@@ -78,8 +78,10 @@ def unpack_exact(packed: Any, plan: Plan, source: Unpacker) -> Any:
     if record := plan.record:
         writer, unset = source.notes(packed)
         may_object = record.hooks or record.has_validators
-        if may_object and writer not in (record.names[0], None, EVERY_CLASS):
-            raise LookupError
+        if may_object and writer != record.names[0]:
+            source.expand_mark()
+            if source.notes(packed)[0] not in (None, EVERY_CLASS):
+                raise LookupError
         items, values = dict(zip(packed[1::2], packed[2::2], strict=True)), {}
         if len(items) != len(plan.fields):
             raise LookupError

@@ -217,6 +217,39 @@ def test_named_records_still_open():
     assert read(filled, version(("locale", str, "en"))).locale == "en"
 
 
+MARKED = b"\x01\x93\x00\x95\x04\xa6amount\xa4=1,@\xa6amount\x01\x93\x04\xa6amount\x02"
+
+
+def test_marked_dicts_still_open():
+    assert write([{"amount": 1}, {"amount": 2}]) == MARKED
+    assert read(MARKED, list[Data]) == [Data(1), Data(2)]
+
+
+def test_plain_dicts_share_one_mark_through_every_rewrite():
+    rows = [{"amount": n, "note": ""} for n in range(1, 101)]
+    stored = write({"id": 1, "name": "ann", "rows": rows})
+    added = version(("rows", list), card(Annotated[UUID, Added()]))
+    loose = version(("rows", list[dict]))
+    for data in (
+        stored,
+        write(Old(1, "anne"), over=stored),
+        Read(stored, added).completed,
+        Written(loose(1, "ann", rows), loose, stamps=True).data,
+    ):
+        assert len(data) - len(encode(decode(data))) < 32
+        assert read(data, version(("rows", list[Data]))).rows == [Data(**row) for row in rows]
+
+
+def test_a_mark_covers_no_record_of_an_earlier_release():
+    cls = version(("first", Data), ("second", Data))
+    stored = write({"id": 1, "name": "ann", "first": {"amount": 1}})
+    packed = [*msgspec.msgpack.decode(stored[1:]), "second", [4, "amount", 200, "note", ""]]
+    completed = stored[:1] + msgspec.msgpack.encode(packed)  # as a reader of 0.4 adds a default
+    assert read(completed, cls).second == Data(2)
+    edited = write(version(("first", dict))(1, "ann", {"amount": 3}), over=completed)
+    assert read(edited, cls) == cls(1, "ann", Data(3), Data(2))
+
+
 def test_records_of_earlier_releases_keep_their_reading(caplog):
     stamped, bare = b"\x01\x99\x04\xa2id\xc4\x0812345678" + FIELDS, b"\x01\x97\x04" + FIELDS
     other = version(("locale", str, "en"), name="Other")
@@ -238,7 +271,9 @@ def test_names_take_no_value_past_its_limit(caplog):
     assert write(wide) == encode(wide)
 
 
-@pytest.mark.parametrize("value", [Cat("@"), Model(amount=1), ["a", "@", "a", {"b": b"", 1: {}}]])
+@pytest.mark.parametrize(
+    "value", [Cat("@"), Model(amount=1), ["a", "@", "a", {"b": b"", 1: {"c": 1}}]]
+)
 def test_shortening_keeps_stamps_and_unset_fields(value):
     named, bare = (Written(value, type(value), stamps=True, signs=x) for x in (True, False))
     named.shorten()
