@@ -19,11 +19,12 @@ those makes the count wrong, which voids the mark.
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from enum import Enum
 from itertools import chain
-from typing import Any, NamedTuple
+from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -62,12 +63,13 @@ _PARSERS: dict[int, Callable[..., Any]] = {tag: PARSERS[kind] for kind, tag in _
 _PARSERS[_DATETIME] = _parse_datetime
 
 
-class _Kept(NamedTuple):
+@dataclass(slots=True)
+class _Kept:
     """An unknown field. It stays packed, since this program may lack its enums and time zones."""
 
     packed: Any
-    version: bytes
-    marks: list[str]  # its entries in the record's note
+    version: bytes = field(compare=False)  # of the whole value
+    marks: list[str] = field(compare=False)  # its entries in the record's note
 
 
 def _with_note(packed: list[Any], note: bytes | str | None) -> list[Any]:

@@ -78,6 +78,13 @@ def test_a_moved_view_does_not_get_the_fields_of_the_record_that_it_displaces():
     assert decode(write(bob, over=ANN, place="other")) == {"name": "bob"}
 
 
+def test_a_moved_view_keeps_the_fields_on_which_both_records_agree():
+    name = make_dataclass("Name", [("name", str)])
+    bob = read(write({"name": "bob", "team": "a", "seen": None}), name)
+    ann = write({"name": "ann", "team": "a", "seen": date(2020, 1, 2)})
+    assert decode(write(bob, over=ann, place="other")) == {"name": "bob", "team": "a"}
+
+
 def test_a_view_that_is_put_back_after_a_delete_loses_nothing():
     assert write(read(ANN, Public)) == ANN
 
