@@ -46,3 +46,10 @@ def test_without_history_each_release_is_skipped_with_a_reason(monkeypatch, tmp_
     monkeypatch.setattr(gc, "disable", lambda: None)
     assert runner.main() == 0
     assert capsys.readouterr().out.count("skipped: git does not have") == len(runner.RELEASES)
+
+
+def test_a_difference_from_one_release_excuses_no_later_one():
+    text = "up to 3c89c6f\nseed: why\n  test_a"
+    assert runner.read_expected(text, "33d7cb8") == {}
+    assert runner.read_expected(text, "3c89c6f") == {"test_a": "seed: why"}
+    assert runner.read_expected(text, "75eacb2") == {"test_a": "seed: why"}

@@ -27,14 +27,17 @@ MEMBERS_RENAMED_SINCE = ("75eacb2", "b4abcd5")
 """docs/reference/compatibility.md describes these exceptions."""
 
 
-def read_expected(text: str) -> dict[str, str]:
-    """Return the reason for each test in the text of expected.txt."""
-    expected, reason = {}, ""
+def read_expected(text: str, release: str = RELEASES[0]) -> dict[str, str]:
+    """Return the reason for each test of `release` in the text of expected.txt."""
+    expected, reason, applies = {}, "", True
     for number, line in enumerate(text.splitlines(), 1):
-        if re.match(r"(corrected|wording|seed|added): \S", line):
+        if (newest := line.removeprefix("up to ")) in RELEASES:
+            reason, applies = "", RELEASES.index(release) >= RELEASES.index(newest)
+        elif re.match(r"(corrected|wording|seed|added): \S", line):
             reason = line
         elif reason and re.match(r" +test_", line):
-            expected[line.strip()] = reason
+            if applies:
+                expected[line.strip()] = reason
         elif line.strip() and not line.startswith("#"):
             sys.exit(f"expected.txt, line {number}: expected KIND: REASON, or an indented test")
     return expected
@@ -54,7 +57,7 @@ def extract(release: str, tree: Path) -> None:
 
 def prepare(release: str, tree: Path, known: set) -> None:
     """Write the tests of `release` that are not `known` into `tree`, and add them to `known`."""
-    found = {"expected": read_expected((HERE / "expected.txt").read_text("utf-8"))}
+    found = {"expected": read_expected((HERE / "expected.txt").read_text("utf-8"), release)}
     found["classes"] = {
         module: dict.fromkeys(classes, ()) if release in MEMBERS_RENAMED_SINCE else classes
         for module, classes in examples.classes(tree)
