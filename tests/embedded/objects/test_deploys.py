@@ -129,11 +129,12 @@ def test_without_an_id_a_stale_write_keeps_a_newer_field_and_a_swap_moves_it(is_
         d.upgrade()
     d.new.do(put("a"), d.two("ann", 0, "new"))
     stale = d.old.get("a")
-    d.new.do(put("a"), ann := d.two("ann", 0, "banned"))
+    vars(stale)["owner"] = "anna"
+    d.new.do(put("a"), d.two("ann", 0, "banned"))
     d.new.do(put("b"), bob := d.two("bob", 0, "admin"))
     d.old.do(put("a"), stale)
     d.old.do(action(lambda s, a, b: s.update(a=b, b=a)), d.old.get("a"), d.old.get("b"))
-    assert (d.new.get("a"), d.new.get("b")) == (bob, ann)
+    assert (d.new.get("a"), d.new.get("b")) == (bob, d.two("anna", 0, "banned"))
 
 
 def test_a_renamed_class_declares_its_former_name():
@@ -201,3 +202,57 @@ def test_replacing_many_records_takes_linear_work():
         return lines_run(lambda: d.old.do(renew))
 
     assert work(100) < 5 * work(25)
+
+
+@pytest.mark.parametrize("fields", [FIELDS, FIELDS[1:]])
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_the_default_of_a_returned_copy_does_not_replace_the_stored_value(fields, is_upgraded):
+    d = Deploy(fields, [*fields, ("card", UUID, field(default_factory=uuid4))])
+    d.new.do(put("a"), item := d.two(*range(len(fields))))
+    copy = d.new.do(action(lambda s: deepcopy(s["a"])))
+    if is_upgraded:
+        d.upgrade()
+    d.new.do(put("a"), copy)
+    assert d.new.get("a") == item
+
+
+def test_a_constant_takes_nothing_from_the_first_run_of_a_method_to_the_second():
+    d = Deploy()
+    d.upgrade()
+    three = make_dataclass("Item", [*FIELDS, NOTE, ("is_admin", bool, False)])
+    newest = Blocking(Objects(d.replica, {"it": shop(three, version=3)})["it"])
+    newest.do(action(lambda s, x: s.update(a=x, b=x)), three(1, "ann", 0, "gift", True))
+    blank = d.two(1, "", 0)
+    d.old.do(action(lambda s, x: s.update(a=x, b=blank, c=blank)), d.one(1, "ann", 0))
+    assert [newest.get(key).is_admin for key in "abc"] == [True, True, False]
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_without_an_id_a_swap_moves_the_fields_of_similar_records(is_upgraded, caplog):
+    versions._warn_once.cache_clear()
+    d = Deploy(FIELDS[1:], [*FIELDS[1:], NOTE])
+    if is_upgraded:
+        d.upgrade()
+    d.new.do(put("a"), due := d.two("ann", 1, "due"))
+    d.new.do(put("b"), paid := d.two("ann", 2, "paid"))
+    d.old.do(action(lambda s, a, b: s.update(a=b, b=a)), d.old.get("a"), d.old.get("b"))
+    assert (d.new.get("a"), d.new.get("b")) == (paid, due)
+    assert "give the class an id" in caplog.text
+
+
+def test_an_id_that_leaves_one_collection_gives_nothing_to_another():
+    d = Deploy()
+    d.new.do(put("ann", lambda x: {1: x}), d.two(1, "tea", 1, "paid"))
+    d.old.do(action(lambda s: s["ann"].pop(1) and s.update(bob={1: d.one(1, "tea", 1)})))
+    assert d.new.get("bob")[1].note == ""
+
+
+def test_a_stale_write_keeps_a_newer_field_beside_containers_that_were_edited():
+    d = Deploy(FIELDS[1:], [*FIELDS[1:], NOTE])
+    d.upgrade()
+    d.new.do(put("a"), d.two({"x": 0, "y": [1, 2, 3], "z": {2}}, 0, "new"))
+    d.new.do(action(lambda s: ((x := s["a"].owner).pop("x"), x["y"].pop(0), x["z"].add(1))))
+    stale = d.old.get("a")
+    d.new.do(action(lambda s: s.update(a=replace(s["a"], note="banned"))))
+    d.old.do(put("a"), stale)
+    assert d.new.get("a").note == "banned"

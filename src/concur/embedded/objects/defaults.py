@@ -50,8 +50,12 @@ def added(code: Code, offered: bytes) -> list[Any]:
     return [each for each in fields if each[0] in known and each[1] not in known[each[0]]]
 
 
-def settle(schema: Schema, fields: list[Any], result: Any, is_query: bool) -> bool:
-    """Give the `added` fields to the records in `result`. Return whether any lacked one."""
+def settle(schema: Schema, fields: list[Any], result: Any, written: list[tuple[Any, Any]]) -> bool:
+    """Give the `added` fields to the records in `result`. Return whether any lacked one.
+
+    A new record that was not `written` gets none, because the caller would take them as stored.
+    """
+    kept = {id(value) for _, value in written}
     notes, needs, is_short = schema.notes, [], False
     returned = [notes.setdefault(id(each), Note(each)) for each in _records_in(result)]
     twins = defaultdict(list)  # a stored record and its other readings
@@ -62,7 +66,7 @@ def settle(schema: Schema, fields: list[Any], result: Any, is_query: bool) -> bo
             id(note.node or note.instance)
             for note in returned
             if name_of(note.instance.__class__) == kind
-            and (note.node or not is_query)
+            and (note.node or id(note.instance) in kept)
             and name not in dict(schema.freeze(note.instance).fields)
         }
         for record, value in zip(filter(lacking.__contains__, twins), values, strict=False):

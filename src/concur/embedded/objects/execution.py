@@ -423,16 +423,16 @@ def run_method(
             heir = Inheritance(schema, given)
         target = _open(code, old.fields, schema)
         returned = invoke(getattr(code.cls, called), target, *args, **kwargs)
-        result, changes = _outcome(code, schema, old, where, target, returned, heir)
+        result, changes, written = _outcome(code, schema, old, where, target, returned, heir)
         if changes and method.read_only:
             problem = f"{where} is a query but changed {min(changes)}, expected @concur.command"
             raise TypeError(problem)
         if heir is None or heir.is_second_run or not schema.completions:
             break
-        heir.is_second_run, schema.notes = True, {}
-    if added and defaults.settle(schema, added, returned, method.read_only):
+        heir.is_second_run, schema.notes, schema.amended = True, {}, {}
+    if added and defaults.settle(schema, added, returned, written):
         schema.amended = {}
-        result, changes = _outcome(code, schema, old, where, target, returned, heir)
+        result, changes, _ = _outcome(code, schema, old, where, target, returned, heir)
     fields = old.fields
     for name, value in changes.items():
         fields = fields.put(name, value)
@@ -465,19 +465,20 @@ def _outcome(
     target: Any,
     returned: Any,
     heir: Inheritance | None,
-) -> tuple[bytes, dict[str, Any]]:
-    """Return the encoded result of a method, and the fields of `target` that it has changed."""
+) -> tuple[bytes, dict[str, Any], list[tuple[Any, Any]]]:
+    """Return a method's encoded result, its changes to `target`, and their `Schema.sources`."""
     result = _result(schema, where, returned)
     count = len(schema.sources)
     fields = _freeze(code, schema, target, old.release.name)
-    if heir and heir.follow_arguments([*schema.sources.values()][count:]):
+    written = [*schema.sources.values()][count:]
+    if heir and heir.follow_arguments(written):
         fields = _freeze(code, schema, target, old.release.name)
     changes = {
         name: heir.merged(value, was, code.fields[name]) if heir else value
         for name, value in fields.items()
         if not stored.unchanged(value, was := old.fields.get(name, code.defaults[name]))
     }
-    return _result(schema, where, returned) if schema.amended else result, changes
+    return _result(schema, where, returned) if schema.amended else result, changes, written
 
 
 def _result(schema: Schema, where: str, returned: Any) -> bytes:

@@ -8,6 +8,7 @@ from datetime import datetime, timezone
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
+from hashlib import sha256
 from itertools import product
 from types import SimpleNamespace
 from typing import Any, NamedTuple, Self
@@ -63,6 +64,9 @@ from concur.values import Map
 DEPTH_MAX = 64
 """The deepest nesting of containers. It keeps encoding a snapshot within the recursion limit."""
 
+FROM_DEFAULT = b"concur:default"
+"""Marks a carried field whose value the caller has made with a default factory (`Note`)."""
+
 
 class Unknown(SimpleNamespace):
     """A returned dataclass instance, in a program that lacks its class."""
@@ -90,7 +94,8 @@ class Note(NamedTuple):
     `unknown` has the stored fields that its class lacks. `filled` has the encoded values that
     came from a default or a conversion, and `derived` the contents of its other attributes.
     `carried` names the fields that a caller only passed on. It sends those twice, which an
-    evaluator of any release accepts.
+    evaluator of any release accepts. The second entry has the value. The first has `FROM_DEFAULT`,
+    or the `digest_of` the other fields as the caller read them; release 0.4 repeats the value.
     """
 
     instance: Any
@@ -605,7 +610,14 @@ def _as_sent(record: RecordClass, fields: dict[str, Any], note: Note) -> tuple[A
                 del fields[name]
             else:
                 carried[name] = fields[name]
-    return (*(fields | carried).items(), *carried.items())
+    digest = digest_of(came, fields.keys() - carried.keys())
+    marks = {name: digest if name in came else FROM_DEFAULT for name in carried}
+    return (*(fields | marks).items(), *carried.items())
+
+
+def digest_of(fields: Mapping[str, Any], names: Iterable[str]) -> bytes:
+    """Return a digest of the stored `fields` that have these `names`."""
+    return sha256(encode(tuple(bare(fields.get(name)) for name in sorted(names)))).digest()[:16]
 
 
 def _zoned(at: datetime, zone: str, fold: int) -> datetime:

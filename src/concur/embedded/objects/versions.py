@@ -17,7 +17,7 @@ from concur._codec.records import KEYS
 from concur._internal.loggers import get_logger
 from concur.embedded.objects.changes import Origin
 from concur.embedded.objects.drafts import sorted_keys
-from concur.embedded.objects.schema import Note, Schema
+from concur.embedded.objects.schema import FROM_DEFAULT, Note, Schema, digest_of
 from concur.embedded.objects.shapes import ANY, Shape
 from concur.embedded.objects.stored import (
     FROZENSET,
@@ -30,6 +30,15 @@ from concur.embedded.objects.stored import (
     encode,
     is_unset,
     unchanged,
+)
+
+_DROPPED = (
+    "a command dropped a %s with fields that the running version lacks, and stored a new one "
+    "without them; to keep them, store the instance itself, or call upgrade() first"
+)
+_OVERWRITTEN = (
+    "a caller wrote a %s over one that it had not read, including fields that its class lacks; "
+    "to keep concurrent changes to those, give the class an id, or edit the record in a command"
 )
 
 
@@ -138,7 +147,7 @@ class Inheritance:
         if not note.node and len(found := self._unstored[new.kind, key]) == 1:
             argument = found[0]  # a second run shows whether `new` was made from it
         if not note.node and new.kind in self._dropped_kinds and (argument or not before):
-            _warn_once(new.kind)
+            _warn_once(_DROPPED, new.kind)
         if argument:
             for name in sorted(argument.filled.keys() - _stated(argument, key, before)):
                 fields[name] = self._completed(argument, name, fields[name], before)
@@ -278,22 +287,23 @@ class Inheritance:
 def _stated(note: Note, key: Any, before: dict[str, Any]) -> set[str]:
     """Return the fields of an argument that prevail over `before`, which has the same id `key`.
 
-    What a caller has only carried is older than the stored record, if it was read from that one.
-    A caller does not say where it read, so without an id the first field must be unchanged.
+    What a caller has only carried yields to the stored record if that has its id or, as in a typed
+    `cas`, all the values that the caller read. Otherwise the argument replaces that record whole.
     """
     sent = _fields(note.node)
-    first = next(iter(sent), "")
-    is_stale = key is not None or bare(sent.get(first)) == bare(before.get(first))
-    return set(sent).difference(note.carried if is_stale else ())
+    chosen = sent.keys() - note.carried
+    if key is not None or not note.carried:
+        return chosen
+    marks, yielding = dict(note.node.fields[: len(sent)]), (FROM_DEFAULT, digest_of(before, chosen))
+    brought = {name for name in note.carried if marks[name] not in yielding}
+    if any(_bytes(sent[name]) != _bytes(before[name]) for name in brought & before.keys()):
+        _warn_once(_OVERWRITTEN, note.node.kind)
+    return chosen | brought
 
 
 @lru_cache(256)
-def _warn_once(kind: str) -> None:
-    get_logger("concur.values").warning(
-        "a command dropped a %s with fields that the running version lacks, and stored a new one "
-        "without them; to keep them, store the instance itself, or call upgrade() first",
-        kind,
-    )
+def _warn_once(message: str, kind: str) -> None:
+    get_logger("concur.values").warning(message, kind)
 
 
 def _fields(node: Any) -> dict[Any, Any]:
