@@ -163,3 +163,15 @@ def test_json_sees_stored_containers_as_built_in_ones(start, options):
     value = {"a": [{"b": 1}, [], {}], "c": [{1}, date(2030, 1, 1)] if options else None}
     exported = start(box(Any, value)).do(action(lambda s: json.dumps([s.value], **options)))
     assert exported == json.dumps([value], **options)
+
+
+def test_a_defaultdict_that_would_read_back_with_another_factory_is_refused():
+    class Quota:
+        left: defaultdict[str, int] = concur.field(lambda: defaultdict(lambda: 100))
+
+        @concur.command
+        def use(self, name: str) -> None:
+            self.left[name] -= 1
+
+    with pytest.raises(concur.BadInput, match=r"left.*another factory"):
+        concur.replicated(Quota)().use("ann")

@@ -1,7 +1,7 @@
 """`Schema`: convert between Python values and stored values, and check them on the way in."""
 
 import dataclasses
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Collection, Iterable, Mapping
 from copy import deepcopy
 from datetime import datetime, timezone
@@ -320,6 +320,11 @@ class Schema:
         is_other_key = type(copy) in (str, bytes) and value.__hash__ and hash(copy) != hash(value)
         if copy is value or is_other_key:
             raise Unfit(f"a {type(value).__name__} cannot be stored, expected {STORABLE}")
+        declared = (shape.classes or {}).get(dict, (dict,))
+        if type(value) is declared[0] is defaultdict and value.default_factory is not declared[1]:
+            raise Unfit(
+                "this defaultdict would read back with another factory; use a dict and setdefault"
+            )
         node = self.freeze(copy, shape, depth)
         _, read = self.thawed.get(id(value), (value, None))
         return read if read and encode(read) == encode(node) else node
