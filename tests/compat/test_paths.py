@@ -159,6 +159,8 @@ def call(function, name, path, samples):
             made.run()
         case concur.ProtocolSearch() as made:
             made.fit(**QUICK)
+        case concur.Situation() as made:
+            concur.compare("raft", made, **QUICK)
         case pytest.MarkDecorator(args=(_, [first, *_])):
             first.values[1](first.values[0])
         case AbstractContextManager() as made:

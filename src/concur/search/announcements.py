@@ -9,6 +9,7 @@ from concur.comparison.phases import LATENCIES
 from concur.search.objective import Objective, shown
 from concur.search.results import Trial
 from concur.search.space import Deployment
+from concur.simulate.named_metrics import COST
 
 
 def estimate_line(one: Deployment, goal: Objective) -> str:
@@ -17,7 +18,7 @@ def estimate_line(one: Deployment, goal: Objective) -> str:
     text = f"Estimate, by arithmetic: {_where(one)}; {metric} about {figure(one.estimate_ms)} ms"
     if one.estimated_miss:
         text += "; it is not expected to meet the requirements"
-    if metric != goal.metric:
+    if goal.metric not in (metric, COST, "machines"):
         text += f"; this does not yet consider {goal.metric}"
     return f"{text}."
 

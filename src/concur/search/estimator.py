@@ -84,7 +84,7 @@ class ProtocolSearch:
         The replica counts to try. Default: the two smallest odd counts that can `survive`.
     placements : int, optional
         How many placements are simulated for each setting. Default: 3, or one for each minute of
-        `budget_s`, up to 30. A search that weighs "cost_per_month" against a bound adds up to four.
+        `budget_s`, up to 30. A bound on latency or cost adds up to four.
     strategy : {"auto", "halving", "grid", "random", "optuna"}, default "auto"
         How candidates are screened. "auto" follows the arithmetic estimate for a latency without
         faults, and is otherwise "halving". "optuna" needs the extra of that name.
@@ -278,8 +278,7 @@ class ProtocolSearch:
         placements = self.placements
         if placements is None:
             by_budget = int((self.budget_s or 0) / BUDGET_S_PER_PLACEMENT)
-            least = PLACEMENTS * (2 if goal.function else 1)
-            placements = min(max(least, by_budget), PLACEMENTS_BY_BUDGET_MAX)
+            placements = min(max(PLACEMENTS, by_budget), PLACEMENTS_BY_BUDGET_MAX)
         whole("placements", placements, 1, 10**6)
         return Limits(
             param_grid={} if self.param_grid is None else self.param_grid,

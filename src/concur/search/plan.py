@@ -7,6 +7,7 @@ import msgspec
 
 from concur.comparison.candidates import Named
 from concur.comparison.faults import withheld
+from concur.comparison.placement import requests_by_region
 from concur.comparison.setting import Setting, setting_and_notes
 from concur.comparison.situation import Inputs
 from concur.errors import BadInput
@@ -74,7 +75,11 @@ def planned(
     screen = strategy_named(method.strategy, goal, asked.has_faults)
     given, notes = _checked_setting(asked)
     goal = goal.located(given)
-    limits = msgspec.structs.replace(limits, metrics=goal.subjects, bounds=goal.requirements)
+    metrics = goal.subjects
+    if goal.function:  # it may favour any one region
+        homes = +requests_by_region(given, given.client_groups())
+        metrics += tuple(f"latency_ms_mean@{home}" for home in homes)
+    limits = msgspec.structs.replace(limits, metrics=metrics, bounds=goal.requirements)
     candidates, skipped = deployments(protocols, given, limits)
     is_timed = asked.timing.seconds is not None or asked.timing.warmup_s is not None
     if not (is_timed or asked.has_faults or isinstance(given.workload, Recorded)):

@@ -25,11 +25,6 @@ ATTEMPTS = 3
 """How many candidates may fail their further runs before there is no provisional answer."""
 
 
-def by_promise(candidates: Sequence[Deployment]) -> list[int]:
-    """Return the indices by the estimate, starting with those that it puts within the bounds."""
-    return sorted(range(len(candidates)), key=lambda index: candidates[index].estimated_miss)
-
-
 def provisional(screening: Screening) -> Trial | None:
     """Return the provisional answer, if any. The evaluator has all the trials."""
     evaluator = screening.evaluator
@@ -49,7 +44,10 @@ def provisional(screening: Screening) -> Trial | None:
 
 def _measure(evaluator: Evaluator, index: int, fresh: Effort) -> Trial:
     (trial,) = evaluator.evaluate([index], fresh, "provisional answer")
-    return Evidence(evaluator, index).probe(fresh, 1) if trial.acceptable else trial
+    if not trial.acceptable:
+        return trial
+    evidence = Evidence(evaluator, index)
+    return evidence.probe(fresh, 1, "both" if evidence.on_latency else "outage")
 
 
 def _run_briefly(screening: Screening) -> None:
@@ -73,7 +71,7 @@ def _run_briefly(screening: Screening) -> None:
 
 def _representatives(candidates: Sequence[Deployment]) -> list[int]:
     """Return the best candidate of each protocol, and then the next best up to `SHORT_RUNS`."""
-    order = by_promise(candidates)
+    order = range(len(candidates))
     firsts: dict[str, int] = {}
     for index in order:
         firsts.setdefault(candidates[index].family, index)

@@ -14,12 +14,11 @@ from concur.parts.timeouts import longest_stall_s
 from concur.search.defaults import changed_defaults
 from concur.search.failures import Noise
 from concur.search.objective import BY_REGION, NAMES, SCORE, Miss, Objective, measured, value_of
+from concur.search.scores import TIE
 from concur.search.space import Deployment
 from concur.simulate.named_metrics import COST
 
 SURVIVE = "survive"
-TIE = 0.01
-"""Finalists within this share of the best are tied."""
 
 
 class Effort(msgspec.Struct, frozen=True):

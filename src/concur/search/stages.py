@@ -14,7 +14,7 @@ from concur.search.gateway import through_gateway
 from concur.search.headroom import on_server, with_server_costs
 from concur.search.impossibility import impossibility
 from concur.search.plan import Plan
-from concur.search.provisional import by_promise, provisional
+from concur.search.provisional import provisional
 from concur.search.reproduction import compare_command
 from concur.search.results import Effort, SearchResult, SearchStopped, Trial, ranking
 from concur.search.store import RunStore
@@ -49,7 +49,7 @@ class Stages:
         plan = self.plan
         try:
             if announce is not None:
-                announce(estimate_line(plan.candidates[by_promise(plan.candidates)[0]], plan.goal))
+                announce(estimate_line(plan.candidates[0], plan.goal))
             if plan.method.quick:
                 return self._quick()
             if announce is not None:

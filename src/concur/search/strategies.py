@@ -18,7 +18,8 @@ from concur.comparison.phases import LATENCIES
 from concur.errors import BadInput
 from concur.search.evaluator import Evaluator
 from concur.search.objective import Objective
-from concur.search.results import TIE, Effort, Trial
+from concur.search.results import Effort, Trial
+from concur.search.scores import TIE
 from concur.workloads import Recorded
 
 FINALISTS = 3
