@@ -72,6 +72,11 @@ class RequestPath(msgspec.Struct, frozen=True):
     lower_bound: bool = False
 
 
+def through_log(write: RequestPath) -> RequestPath:
+    """Return the path of a read that is logged like a `write`, and so waits for its disk sync."""
+    return msgspec.structs.replace(write, extra_syncs=write.extra_syncs + 1)
+
+
 def is_chain(paths: Sequence[RequestPath]) -> bool:
     """Return whether requests pass through the replicas in order, so that the order matters."""
     return any(path.via == "chain" for path in paths)

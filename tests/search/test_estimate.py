@@ -132,3 +132,16 @@ def test_the_aws_presets_know_their_regions_by_code():
     assert list(found.latency_ms_by_region) == ["ireland"]
     with pytest.raises(BadInput, match="has no region 'us-west-2'"):
         network("wan-3").region("us-west-2")
+
+
+@pytest.mark.parametrize(
+    "protocol",
+    ["raft", "multi-paxos", "zab", "fast-paxos", "viewstamped-replication",
+     "viewstamped-replication-on-disk"],
+)  # fmt: skip
+def test_every_disk_sync_of_a_logged_request_is_counted(protocol):
+    options = {"network": "lan", "replicas": 3, "disk_sync_ms": 10}
+    found = estimate(f"{protocol}:reads=log", QUIET, **options).latency_ms
+    (row,) = compare(f"{protocol}:reads=log", QUIET, seconds=10, n_jobs=1, **options).rows
+    measured_ms = row.read_latency_ms_p50, row.write_latency_ms_p50
+    assert (found["read_p50"], found["write_p50"]) == pytest.approx(measured_ms, abs=3)

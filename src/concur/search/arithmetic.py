@@ -76,7 +76,8 @@ class Arithmetic:
         if read.serial:
             read = replace(read, rounds=read.rounds - 1)
         syncs = write.extra_syncs + (len(voters) if write.via == "chain" else 1)
-        read_ms, write_ms = read.extra_syncs * self._sync_ms, shape.durable * syncs * self._sync_ms
+        sync_ms = self._sync_ms if shape.durable else 0.0
+        read_ms, write_ms = read.extra_syncs * sync_ms, syncs * sync_ms
         if cluster.readers or self.given.costs.gateway:
             reads, writes = self._indirect(shape, read, cluster)
             return Latency(_plus(reads, read_ms), _plus(writes, write_ms), waits)

@@ -73,7 +73,7 @@ from concur.protocols.fast_paxos.client import FastClient
 from concur.protocols.fast_paxos.promises import promises
 from concur.protocols.fast_paxos.replica import FastReplica
 from concur.protocols.multi_paxos import MultiPaxos
-from concur.search_hints import RequestPath
+from concur.search_hints import RequestPath, through_log
 
 __all__ = ["FastPaxos"]
 
@@ -134,7 +134,8 @@ class FastPaxos(MultiPaxos):
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
         read = RequestPath("leader", super().request_paths(replicas)[0].quorum)
-        return read, RequestPath("client", self.fast_quorum(replicas))
+        write = RequestPath("client", self.fast_quorum(replicas))
+        return through_log(write) if self.reads == "log" else read, write
 
     def slow_paths(self, observed: Mapping[str, int], writes: int) -> dict[str, int]:
         # The coordinator counts all commands in the log, which may include reads.

@@ -80,7 +80,7 @@ from concur.protocols.multi_paxos.promises import promises
 from concur.protocols.multi_paxos.replica import Replica
 from concur.protocols.multi_paxos.roles import PaxosRoleReplica
 from concur.quorums import QuorumSystem, flexible
-from concur.search_hints import RequestPath, SearchContext, SearchSpace
+from concur.search_hints import RequestPath, SearchContext, SearchSpace, through_log
 from concur.status import Cell
 
 __all__ = ["MultiPaxos"]
@@ -185,7 +185,7 @@ class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
         path = RequestPath("leader", self._quorums_of(replicas).phase2_size, lower_bound=True)
-        return path, path
+        return through_log(path) if self.reads == "log" else path, path
 
     def allows_thrifty(self, replicas: int) -> bool:
         """Return whether a majority is a phase-2 quorum. A subclass with its own replica, which may

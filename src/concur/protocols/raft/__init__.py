@@ -126,7 +126,7 @@ from concur.protocols.raft.audit import audit
 from concur.protocols.raft.promises import promises
 from concur.protocols.raft.replica import Replica
 from concur.protocols.raft.roles import RaftRoleReplica
-from concur.search_hints import RequestPath, SearchContext, SearchSpace
+from concur.search_hints import RequestPath, SearchContext, SearchSpace, through_log
 from concur.status import Cell
 
 __all__ = ["Raft"]
@@ -215,6 +215,8 @@ class Raft(RoleProtocol):
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
         write = RequestPath("leader", replicas // 2 + 1, lower_bound=True)
+        if self.reads == "log":
+            return through_log(write), write
         return RequestPath("leader", lower_bound=True) if self.reads == "lease" else write, write
 
     def allows_thrifty(self, replicas: int) -> bool:

@@ -135,7 +135,7 @@ from concur.parts.parameters import choice
 from concur.protocols.viewstamped_replication.audit import audit
 from concur.protocols.viewstamped_replication.promises import promises
 from concur.protocols.viewstamped_replication.replica import Replica, ReplicaOnDisk
-from concur.search_hints import RequestPath
+from concur.search_hints import RequestPath, through_log
 
 __all__ = ["ViewstampedReplication", "ViewstampedReplicationOnDisk"]
 
@@ -187,8 +187,10 @@ class ViewstampedReplication(shared.HeartbeatProtocol):
     client: ClassVar[type[Node[Any]]] = ViewstampedClient
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
-        path = RequestPath("leader", replicas // 2 + 1, lower_bound=True)
-        return path, path
+        """On disk, the primary syncs an operation before it sends it to the backups."""
+        read = RequestPath("leader", replicas // 2 + 1, lower_bound=True)
+        write = RequestPath("leader", read.quorum, extra_syncs=1, lower_bound=True)
+        return through_log(write) if self.reads == "log" else read, write
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Return only the clients. Replicas are not symmetric, because the order of their ids

@@ -89,7 +89,7 @@ from concur.protocols.zab.client import ZabClient
 from concur.protocols.zab.ordering import FifoClientOrder
 from concur.protocols.zab.promises import promises
 from concur.protocols.zab.replica import Replica
-from concur.search_hints import RequestPath
+from concur.search_hints import RequestPath, through_log
 from concur.status import Cell
 
 __all__ = ["Zab"]
@@ -151,7 +151,7 @@ class Zab(shared.HeartbeatProtocol):
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
         path = RequestPath("leader", replicas // 2 + 1, lower_bound=True)
-        return path, path
+        return through_log(path) if self.reads == "log" else path, path
 
     def interchangeable(self, world: Circumstances) -> tuple[tuple[str, ...], ...]:
         """Return the clients. Replicas own epochs by their position, so none are symmetric."""
