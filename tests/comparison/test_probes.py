@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from concur import compare
 from concur.comparison.compare import prepare
+from concur.comparison.failure_tables import failure_tables
 from concur.comparison.run import run
 from concur.faults.catalogue import ClientCrash, Crash, Partition, SlowDisk
 from concur.faults.schedule import Schedule
@@ -66,6 +67,7 @@ def test_a_trial_ends_soon_after_service_is_back():
     trial, whole = (simulate("raft", each, seconds=30, **LOSS) for each in ("outage", "both"))
     assert trial.seconds < 5 < 30 <= whole.seconds
     assert trial.value("unavailable_s") == whole.value("unavailable_s")
+    assert trial.metrics.keys() == whole.metrics.keys()
 
 
 @pytest.mark.parametrize(
@@ -121,3 +123,25 @@ def test_the_trouble_of_one_client_is_no_outage_of_its_region(fault):
     assert simulate("raft", clients=6, **during(fault)).value("unavailable_s") == 0
     is_cut_off = isinstance(fault, Partition)
     assert (simulate("raft", clients=3, **during(fault)).value("unavailable_s") > 3) == is_cut_off
+
+
+def test_latency_that_varies_after_a_loss_is_no_further_outage(tmp_path):
+    sites = tmp_path / "sites.csv"
+    sites.write_text("from,a,b,c\na,0.3,4,25\nb,4,0.3,24\nc,25,24,0.3\n")
+    busy = {"network": sites, "workload": "ycsb-a:rate_total=100,keys=5", "leader": "b"}
+    for seed in range(4):
+        done = simulate("etcd:resets=true", seeds=[seed], lose="b", **busy)
+        assert [len(gaps["read"]) for gaps in done.gaps_s.values()] == [1, 1, 1]
+
+
+def test_only_probes_can_show_that_a_quiet_cluster_did_not_recover():
+    idle = {"workload": "ycsb-b:rate_total=1,keys=5", "clients": 50}
+    assert simulate("etcd", "workload", **LOSS | idle).recovered is True
+    assert simulate("unreplicated", "workload", **LOSS | idle).recovered is False
+
+
+def test_an_outage_that_is_the_deadline_of_some_clients_is_explained():
+    found = compare("etcd", n_jobs=1, **QUIET | LOSS | {"lose": "canada"})
+    (caption,) = (table.caption for table in failure_tables(found) if "Loss" in table.title)
+    assert "(deadline_s)" in caption
+    assert "Without canada, clients in ohio have no outage." in caption

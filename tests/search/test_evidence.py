@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from concur.comparison.losses import high, percentile_of
+from concur.comparison.run import run
 from concur.search import report
 from concur.search.objective import Requirement
 from concur.simulate.costs import Costs, Cpu
@@ -133,3 +134,24 @@ def test_finalists_that_were_lucky_in_screening_give_way():
     }  # fmt: skip
     options = {"replicas": 5, "placements": 3, "seeds": range(4), "survive": "region"}
     assert fit(["chain-replication", RAFT], conditions, **options).best_score_ < 205
+
+
+def test_a_failover_that_is_too_brief_to_count_meets_no_tighter_bound():
+    hasty = "raft:reads=quorum,heartbeat_s=0.002,election_timeout_s=[0.01,0.02],retry_s=0.01"
+    search = one(hasty, LIGHT | {"network": "lan"}, survive=1, require="unavailable_s<0.005")
+    assert "too short to count as downtime" in search.result_.verdicts["unavailable_s<0.005"]
+
+
+def test_no_longer_run_replaces_one_with_a_violation(monkeypatch):
+    broken = []
+
+    def break_first_loss(task):
+        done = run(task)
+        if task.lost and not broken:
+            broken.append(task)
+            return replace(done, verdict=replace(done.verdict, valid=False))
+        return done
+
+    monkeypatch.setattr("concur.search.evaluator.run", break_first_loss)
+    monkeypatch.setattr("concur.search.evidence.FULL", 0)  # a busy cluster gets longer runs
+    assert one(RAFT, LIGHT).result_.violations

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from concur.comparison.formatting import count, figure
-from concur.comparison.losses import Loss
+from concur.comparison.losses import Loss, client_timeout_note, worst_loss
 from concur.comparison.phases import ByRegion
 from concur.comparison.results import Results, Row
 from concur.simulate.named_metrics import FRESHNESS, METRICS, TRANSACTIONAL
@@ -26,6 +26,8 @@ def failure_tables(found: Results) -> list[Table]:
     losses = loss_table({row.protocol: row.losses for row in found.rows})
     if found.setting.network.zones:
         losses = losses._replace(title="Loss of a region or zone")
+    notes = (f"{row.protocol}: {note}" for row in found.rows for note in outage_notes(row))
+    losses = losses._replace(caption=" ".join((losses.caption, *notes)))
     return [
         table
         for table in (_headroom(found), _downtime(found), _phases(found), losses, _clients(found))
@@ -48,6 +50,12 @@ def guarantee_tables(found: Results) -> list[Table]:
     hints = {METRICS[name].label: METRICS[name].doc for name in names}
     table = Table(title, caption, ["protocol", *hints], lines, hints)
     return [table] if found.is_transactional or found.has_weak_rows else []
+
+
+def outage_notes(row: Row) -> list[str]:
+    """Return a note on a product's worst outage, if its crashed servers go silent."""
+    worst, is_silent = worst_loss(row.losses), row.product and not row.parameters.get("resets")
+    return [client_timeout_note(worst)] if is_silent and worst and worst.outage_s else []
 
 
 def loss_table(losses: Mapping[str, Sequence[Loss]]) -> Table:

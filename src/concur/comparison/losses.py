@@ -271,6 +271,23 @@ def worst_loss(losses: Iterable[Loss]) -> Loss | None:
     return max(losses, key=cost, default=None)
 
 
+def client_timeout_note(loss: Loss) -> str:
+    """Explain a product's outage, most of which may be the time that clients take to move on."""
+    note = (
+        "The outage includes the time for which a client keeps waiting for a silent server "
+        "(deadline_s), even if the cluster is up."
+    )
+    medians_s = {
+        region: statistics.median(loss.outages_s(region=region))
+        for region in sorted(loss.outage_s_by_region)
+    }
+    if len(medians_s) < 2:
+        return note
+    best = min(medians_s, key=medians_s.__getitem__)
+    down = f"are down for {medians_s[best]:.3g} s" if medians_s[best] else "have no outage"
+    return f"{note} Without {loss.region}, clients in {best} {down}."
+
+
 def led_from(leader: str | None, runs: Iterable[Run]) -> Iterator[Run]:
     """Return the runs that settled with their leader in the region `leader`."""
     return (one for one in runs if one.leader_region_at_end == leader)

@@ -208,7 +208,12 @@ def run(task: Task) -> Run:
     """Simulate, check and summarise one run. With faults, a second simulation has the probes."""
     if task.is_probed and task.measures == "outage":
         return _run_outage(task)
-    return _run_workload(task)
+    result = _run_workload(task)
+    if task.lost and task.measures == "workload" and result.valid is True and not result.recovered:
+        # A quiet workload can show a recovery, but only probes can show that there was none.
+        probed = msgspec.structs.replace(task, measures="both")
+        return _run_workload(probed) if probed.is_probed else result
+    return result
 
 
 def _run_workload(task: Task) -> Run:
@@ -267,21 +272,28 @@ def _probe(task: Task, seconds: float, least_s: float = 0.0) -> Probing:
 
 @gc_paused()
 def _run_outage(task: Task) -> Run:
-    """Return a trial that ends once service is back, and so has no latency or headroom."""
+    """Return a trial that ends once service is back, and so has no settled latency or headroom.
+
+    Its other figures cover that short time, and those per command include the probes' work.
+    """
     done = _probe(task, task.setting.seconds)
+    samples, origin_ns = done.samples_, done.origin_ns_
+    span_ns = max(samples.to_ns - origin_ns, 1)
+    measured = [r for r in samples.requests() if samples.from_ns <= r.due_ns <= samples.to_ns]
     trial = Run(
         index=task.index,
         seed=task.seed,
-        metrics={name: done.metrics_[name] for name in ("commands", "throughput")},
+        metrics=done.metrics_ | done.freshness() | transaction_metrics(samples.observed),
         verdict=done.verdict_,
         violations=done.violations_,
         coverage=done.coverage_,
-        timeline=(),
-        latencies={},
+        timeline=_timeline((end - origin_ns for end in samples.ends), span_ns),
+        latencies=_histogram(samples.latencies),
+        latency_ms_by_region=_by_region(measured, task.setting.client_groups())[0],
         leader_region=done.leader_,
         leader_region_at_end=done.leader_before_healing_ or done.leader_region(),
         leader_at_faults=tuple(done.leader_at_faults_),
-        seconds=(done.samples_.to_ns - done.origin_ns_) / 1e9,
+        seconds=span_ns / 1e9,
         preloaded=sum(1 for _ in task.setting.workload.preload()) if done.preloaded_ else 0,
         lost=task.lost,
         recovered=True if task.lost else None,

@@ -12,6 +12,7 @@ Every history is checked, but invariants only in a candidate's first run and its
 
 import math
 from collections.abc import Iterator, Sequence
+from itertools import product
 
 from msgspec.structs import replace
 
@@ -38,7 +39,7 @@ from concur.search.objective import (
 )
 from concur.search.results import SURVIVE, Effort, Trial
 from concur.search_hints import two_digits
-from concur.simulate.downtime import KINDS, LOSS_MARGIN
+from concur.simulate.downtime import KINDS, LOSS_MARGIN, LOSS_OUTAGE_NS
 from concur.simulate.probes.commands import can_probe
 from concur.workloads import Recorded
 
@@ -156,6 +157,8 @@ class Evidence:
         if steady and given.warmup_s + self.needed_s > fresh.seconds:
             fresh = replace(fresh, seconds=round(given.warmup_s + self.needed_s, 2))
         trial = self.medians(fresh)
+        if trial.row.valid is False:  # further runs would replace the one that shows it
+            return trial
         if self._is_busy(trial) or any(self._growing(trial)):
             self._stretch(measured=bool(self.on_latency) and steady)
             busy = trial.row.bottleneck
@@ -325,18 +328,24 @@ class Evidence:
 
 def _settles_late(loss: Loss) -> bool:
     """Return whether some runs still had a backlog, although the cluster can work it off."""
-    keeps_up = [run.recovered and not run.saturated_at for run in loss.runs if run.timeline]
+    whole = (run for run in loss.runs if run.failed_requests is not None)  # not mere trials
+    keeps_up = [run.recovered and not run.saturated_at for run in whole]
     return any(keeps_up) and (not all(keeps_up) or any(r.growth < DRAINING for r in loss.runs))
 
 
 def _unseen_downtime(bound: Requirement, row: Row) -> str:
     """Return why the runs cannot show that a bound on downtime holds, or ""."""
-    if not row.runs[0].longest_gap_s:  # after a loss, every wait above the usual latency counts
-        return "" if row.losses else "no failure was simulated; add --survive 1 or --faults"
+    groups = [(row.runs, math.inf)] if row.runs[0].longest_gap_s else []
+    # After a loss, a longer wait than this is an outage unless it is the usual latency.
+    groups += [(loss.trials, LOSS_OUTAGE_NS / 1e9) for loss in row.losses]
+    if not groups:
+        return "no failure was simulated; add --survive 1 or --faults"
     calm_s = max(seconds for run in row.runs for seconds in run.calm_gap_s.values())
-    for kind in KINDS:
-        gaps = ((run.longest_gap_s[kind], run.shortest_outage_s.get(kind, 0.0)) for run in row.runs)
-        unseen_s = high([gap_s if gap_s <= shortest_s else 0.0 for gap_s, shortest_s in gaps])
+    for (runs, most_s), kind in product(groups, KINDS):
+        gaps = ((run.longest_gap_s[kind], run.shortest_outage_s.get(kind, 0.0)) for run in runs)
+        unseen_s = high(
+            [gap_s if gap_s <= shortest_s <= most_s else 0.0 for gap_s, shortest_s in gaps]
+        )
         applies = bound.metric.startswith((kind, "unavailable"))
         if applies and unseen_s > max(bound.bound, LOSS_MARGIN * calm_s):
             return f"waits of {figure(unseen_s)} s were too short to count as downtime"

@@ -72,7 +72,7 @@ class Probe:
         self.calm_ns = self.latency_ns = 0
         self._sent_ns = -pace.interval_ns
         self._is_calm = True
-        self._counts_from_ns = self._answered_sent_ns = 0
+        self._counts_from_ns = self._answered_sent_ns = self._fault_ns = 0
 
     def is_due(self, now_ns: int) -> bool:
         """Return whether to send a request now."""
@@ -92,7 +92,7 @@ class Probe:
         if self._is_calm or not self._is_late(now_ns):
             self.since_ns, self._counts_from_ns = None, now_ns
         self._sent_ns = now_ns - self.pace.interval_ns
-        self._is_calm = False
+        self._is_calm, self._fault_ns = False, now_ns
 
     def on_answer(self, sent_ns: int, now_ns: int) -> None:
         if sent_ns < self._counts_from_ns:
@@ -121,6 +121,15 @@ class Probe:
         current = [] if self.since_ns is None else [(self.since_ns, now_ns)]
         return [(start, end) for start, end in self.waits + current if end - start >= shortest_ns]
 
+    def settled_ns(self, usual_ns: int) -> int:
+        """Return the longest latency once the failover is over. A wait of `usual_ns` is an outage.
+
+        Latency varies under load, so the latest answer alone would make slower ones outages.
+        """
+        from_ns = self._fault_ns + self.pace.failover_ns
+        waits_ns = (end - start for start, end in self.waits if start >= from_ns)
+        return max([self.latency_ns, *(ns for ns in waits_ns if ns < usual_ns)])
+
     def _is_late(self, now_ns: int) -> bool:
         usual_ns = min(LOSS_MARGIN * self.latency_ns, self.pace.interval_ns)
         usual_ns = usual_ns or self.pace.interval_ns
@@ -139,5 +148,5 @@ def shortest_after_loss_ns(probes: Sequence[Probe], read: bool, usual_ns: int) -
     """
     relevant = [probe for probe in probes if read or not probe.read]
     calm_ns = max((probe.calm_ns for probe in relevant), default=0)
-    settled_ns = max((probe.latency_ns for probe in relevant), default=0)
+    settled_ns = max((probe.settled_ns(usual_ns) for probe in relevant), default=0)
     return shortest_outage_above_ns(calm_ns, settled_ns, usual_ns)
