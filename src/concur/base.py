@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal, Self, Union, dataclass
 import msgspec
 from msgspec.structs import force_setattr
 
-from concur._internal.members import SharedName, keep_own_members
 from concur._internal.notebook import plain
 from concur._internal.plural import listed
 from concur.errors import BadInput
@@ -358,7 +357,6 @@ class Protocol(_Described):
         super().__init_subclass__(**kwargs)
         own: dict[str, Parameter] = {}
         inherited: dict[str, Parameter] = {}
-        new_defaults: list[str] = []
         for base in reversed(cls.__bases__):
             inherited.update(getattr(base, "parameters", {}))
         annotations = inspect.get_annotations(cls)
@@ -379,16 +377,10 @@ class Protocol(_Described):
                 setattr(cls, name, declared.default)
             elif name in inherited:  # a plain value is a new default with the inherited constraint
                 own[name] = msgspec.structs.replace(inherited[name], default=declared)
-                new_defaults.append(name)
         cls.parameters = {**inherited, **own}
-        situations = () if "situations" in own else vars(cls).get("situations")
+        situations: object = cls.situations
         if isinstance(situations, str):
             raise TypeError(f"{cls.__name__}.situations: a string, expected a tuple of names")
-        fitting = [k for k, p in inherited.items() if k not in own or p.accepts(own[k].default)]
-        keep_own_members(cls, overrides=fitting)
-        for name in new_defaults:
-            if isinstance(vars(cls)[name], SharedName):
-                del cls.parameters[name]
 
     def __init__(self, **params: Any) -> None:
         known = type(self).parameters

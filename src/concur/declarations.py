@@ -14,8 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 import msgspec
 
-from concur._internal.members import SharedName, added_members, clashes, is_built_in
-from concur._internal.moved import alias, link_renamed
+from concur._internal.moved import link_renamed
 from concur._internal.slots import SLOTS
 from concur.effects import (
     Complete,
@@ -106,37 +105,21 @@ def collect_fields(cls: "type[Node[Any]]") -> None:
             if base is cls or declared:
                 base._declared = declared  # type: ignore[attr-defined]
         fields |= base.__dict__.get("_declared", {})
+    lasting = [name for name, is_durable in fields.items() if is_durable]
     link_renamed(cls)
     for name, method in list(vars(cls).items()):
         if isinstance(method, FunctionType) and hasattr(method, "__isabstractmethod__"):
             setattr(cls, name, _missing_hook(method))
     cls.body_ = dict(vars(cls))
     given = ChainMap(*(vars(base).get("body_", vars(base)) for base in cls.__mro__))
-    hidden = {name: member for name, own, member in added_members(cls) if clashes(own, member)}
-    for name in hidden:
-        _separate_fields(cls, name, fields)
-    given = given.new_child({f"{name}_": member for name, member in hidden.items()})
     cls.defaults_ = {name: given[name] for name in fields}
     for name, default in cls.defaults_.items():
         check_value(default, f"{cls.__name__}.{name}")
     slots = iter(SLOTS)  # a field beyond the last slot is an ordinary attribute
     for name in ("id", "params", "config", "machine", *fields):
         setattr(cls, name, next(slots, None))
-    for name, member in hidden.items():
-        own = vars(cls)[name] if name in fields else given[name]
-        inherited = alias(member, f"{name}_") if f"{name}_" in fields else member
-        setattr(cls, name, SharedName(name, own, inherited, is_certain=True))
-    cls.fields_ = tuple(fields)
-    cls.durable_ = tuple(name for name, is_durable in fields.items() if is_durable)
+    cls.fields_, cls.durable_ = tuple(fields), tuple(lasting)
     cls._get_fields = staticmethod(attrgetter(*fields))
-
-
-def _separate_fields(cls: type, name: str, fields: dict[str, bool]) -> None:
-    """Leave `name` in `fields` to the user's class. A built-in field becomes `name_`."""
-    fields.pop(name, None)
-    for base in reversed(cls.__mro__):
-        if name in (declared := vars(base).get("_declared", {})):
-            fields[f"{name}_" if is_built_in(base) else name] = declared[name]
 
 
 def _missing_hook(hook: Callable[..., Any]) -> Callable[..., Any]:
@@ -185,12 +168,8 @@ def collect_handlers(cls: "type[Node[Any]]") -> None:
     tags: dict[str, tuple[Trigger, ...]] = {}
     owners: dict[Any, tuple[str, type]] = {}
     invariants: set[str] = set()
-    shared = {k: x.inherited for k, x in vars(cls).items() if isinstance(x, SharedName)}
     for base in reversed(cls.__mro__):
         for name, method in base.__dict__.items():
-            if isinstance(method, SharedName):
-                name, method = f"{name} of the subclass", method.own
-                shared[name] = method
             if hasattr(method, "invariant_"):
                 invariants.add(name)
             if not hasattr(method, "triggers_"):
@@ -209,14 +188,14 @@ def collect_handlers(cls: "type[Node[Any]]") -> None:
             raise TypeError(f"{cls.__name__} handles {event.__name__}: list that in its opts_in_")
     tables: dict[str, dict[Any, Any]] = {"message": {}, "timer": {}, "event": {}, "child": {}}
     for (kind, event), (name, _) in owners.items():
-        method = shared.get(name) or getattr(cls, name)
+        method = getattr(cls, name)
         if method is not None and any(_key(t.event) == (kind, event) for t in tags[name]):
             tables[kind][event] = method
     cls._messages, cls._timers = tables["message"], tables["timer"]
     cls._events, cls._from_child = tables["event"], tables["child"]
     for message in cls._messages:
         check_message(message)
-    checks = ((name, shared.get(name) or getattr(cls, name)) for name in sorted(invariants))
+    checks = ((name, getattr(cls, name)) for name in sorted(invariants))
     cls.invariants_ = tuple((name, holds) for name, holds in checks if holds is not None)
 
 

@@ -269,13 +269,12 @@ def link_renamed(cls: type) -> None:
         name = f"{base.__module__}.{base.__qualname__}".removeprefix("concur.")
         for old, new in (pair.split("=") for pair in RENAMED.get(name, "").split()):
             if old not in body and new in body:
-                setattr(cls, old, alias(body[new], new))
+                setattr(cls, old, _alias(body[new], new))
             elif new not in body and isinstance(body.get(old), FunctionType):
-                setattr(cls, new, alias(body[old], old))
+                setattr(cls, new, _alias(body[old], old))
 
 
-def alias(member: Any, name: str) -> Any:
-    """Return a class attribute that stands for the method or field `member`, called `name`."""
+def _alias(member: Any, name: str) -> Any:
     if isinstance(member, FunctionType):  # a new function, so that it has no `@on` triggers
         return lambda *args, **kwargs: member(*args, **kwargs)
     return property(attrgetter(name), lambda node, value: setattr(node, name, value))

@@ -5,7 +5,6 @@ from typing import Any, Self
 
 import msgspec
 
-from concur._internal.members import keep_own_members
 from concur.errors import BadInput
 
 FORMAT = 1
@@ -24,10 +23,6 @@ class Crdt(msgspec.Struct, frozen=True, array_like=True, tag=True):
 
     A subclass is stored under its own name. One that adds fields must extend `merge` to them.
     """
-
-    def __init_subclass__(cls, **kwargs: Any) -> None:
-        super().__init_subclass__(**kwargs)
-        keep_own_members(cls)
 
     @property
     def value(self) -> Any:

@@ -30,7 +30,6 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeAlias,
 import msgspec
 
 from concur import messages
-from concur._internal.members import keep_own_members
 from concur._internal.nesting import check_depth, on_any_stack, on_fresh_stack
 from concur._internal.steps import Steps
 from concur.errors import BadInput, ConcurError
@@ -188,7 +187,6 @@ class Machine(Generic[S, C]):
             check_command_types(getattr(cls, "name", cls.__name__), cls.commands)
         owner = next(kind for kind in cls.__mro__ if vars(kind).keys() & {"apply", "apply_steps"})
         cls._has_steps = owner is not Machine and "apply_steps" in vars(owner)
-        keep_own_members(cls)
 
     # --- semantics --------------------------------------------------------------------------------
 

@@ -17,7 +17,6 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from concur._internal.members import keep_own_members
 from concur._internal.notebook import plain_fields
 from concur._internal.rng import WORD, Stream
 from concur.errors import BadInput
@@ -135,10 +134,6 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
     flood: float = 1.0
     flood_clients: int = 1
     translated: bool = False
-
-    def __init_subclass__(cls, **kwargs: Any) -> None:
-        super().__init_subclass__(**kwargs)
-        keep_own_members(cls, final=("records", "translated"))
 
     def __post_init__(self) -> None:
         plain_fields(self)

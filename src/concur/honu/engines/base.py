@@ -8,7 +8,6 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any, ClassVar, Protocol, TypeVar, cast
 
-from concur._internal.members import keep_own_members
 from concur._internal.paths import FilePath
 from concur.errors import ConcurError
 from concur.honu.errors import StorageError
@@ -75,10 +74,6 @@ class Engine(ABC):
     accepts_local_log: ClassVar[bool] = False
     """Set it to True to silence the warning that the database keeps values outside the engine,
     unencrypted: recent ones in its log, and all of them during a conversion or a salvage."""
-
-    def __init_subclass__(cls, **kwargs: Any) -> None:
-        super().__init_subclass__(**kwargs)
-        keep_own_members(cls)
 
     def __init__(self, directory: FilePath, durable: bool) -> None:
         self.directory = Path(directory)
