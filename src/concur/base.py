@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal, Self, Union, dataclass
 import msgspec
 from msgspec.structs import force_setattr
 
+from concur._internal.hooks import hook
 from concur._internal.notebook import plain
 from concur._internal.plural import listed
 from concur.errors import BadInput
@@ -582,7 +583,9 @@ class Protocol(_Described):
         Below feature level 4, a lease holder assumes that every node has its own values of them.
         """
         nested = {k: v for k, v in self.get_params(deep=False).items() if isinstance(v, Protocol)}
-        return tuple(f"{k}__{name}" for k, v in nested.items() for name in v.lease_params())
+        return tuple(
+            f"{k}__{name}" for k, v in nested.items() for name in hook(v, "lease_params")()
+        )
 
     def unsafe_beside(self, other: Self, replicas: int) -> str:
         """Return why nodes with these parameters and with `other`'s are unsafe together, or "".
@@ -591,13 +594,13 @@ class Protocol(_Described):
         except those that `tolerated_differences` names.
         """
         ours, theirs = (
-            p.get_params(deep=False) | p.derived_params(replicas) for p in (self, other)
+            p.get_params(deep=False) | hook(p, "derived_params")(replicas) for p in (self, other)
         )
-        tolerated = self.tolerated_differences(other, replicas)
+        tolerated = hook(self, "tolerated_differences")(other, replicas)
         for name, declared in self.parameters.items():
             one, two = ours[name], theirs[name]
             if isinstance(one, Protocol) and type(one) is type(two):
-                if why := one.unsafe_beside(two, replicas):
+                if why := hook(one, "unsafe_beside")(two, replicas):
                     return f"{name}__{why}"
             elif declared.scope == "cluster" and one != two and name not in tolerated:
                 one, two = (v.label if isinstance(v, Protocol) else v for v in (one, two))
@@ -678,29 +681,46 @@ class Protocol(_Described):
     @property
     def has_roles(self) -> bool:
         """Whether it has witnesses, read replicas or local reads (`concur.parts.roles`)."""
-        return False
+        return self._has_roles
 
     @property
     def witness_ids(self) -> tuple[str, ...]:
         """The voters that serve no clients."""
-        return ()
+        return self._witness_ids
 
     @property
     def read_replica_ids(self) -> tuple[str, ...]:
         """The spares that follow the log and serve reads. They never vote."""
-        return ()
+        return self._read_replica_ids
 
     def check_spares(self, replicas: int, spares: int) -> None:
         """Raise BadInput unless it can run on the voters r1 to rN and `spares` further replicas."""
-        names = [f"r{at + 1}" for at in range(replicas + len(self.read_replica_ids))]
+        self._check_spares(replicas, spares)
+
+    # Concur uses these four, because a subclass may have its own use for the public names.
+
+    @property
+    def _has_roles(self) -> bool:
+        return False
+
+    @property
+    def _witness_ids(self) -> tuple[str, ...]:
+        return ()
+
+    @property
+    def _read_replica_ids(self) -> tuple[str, ...]:
+        return ()
+
+    def _check_spares(self, replicas: int, spares: int) -> None:
+        names = [f"r{at + 1}" for at in range(replicas + len(self._read_replica_ids))]
         voters, readers = names[:replicas], names[replicas:]
-        if {*self.witness_ids} - {*voters}:
+        if {*self._witness_ids} - {*voters}:
             raise BadInput(
-                f"witnesses: {listed(self.witness_ids)}, expected among {listed(voters)}"
+                f"witnesses: {listed(self._witness_ids)}, expected among {listed(voters)}"
             )
-        if {*self.read_replica_ids} != {*readers}:
+        if {*self._read_replica_ids} != {*readers}:
             raise BadInput(
-                f"read_replicas: {listed(self.read_replica_ids)}, expected {listed(readers)}, "
+                f"read_replicas: {listed(self._read_replica_ids)}, expected {listed(readers)}, "
                 f"after the {replicas} voters"
             )
         if spares < len(readers):
@@ -724,7 +744,7 @@ class Protocol(_Described):
                 raise BadInput(f"{self.label}.{name}: {value!r}, expected {declared.describe()}")
             if isinstance(value, Protocol):
                 value.validate(replicas)
-                if value.has_roles:
+                if value._has_roles:
                     raise BadInput(f"{self.label}.{name}: {NO_INNER_ROLES}")
         for problem in self.problems(replicas):
             raise BadInput(f"{self.label}: {problem}")

@@ -1,7 +1,6 @@
 """List the members of the classes that users may subclass.
 
-`python -m tests.compat.members` records them in members.toml here. It also adds the new members of
-a known class to src/concur/_internal/members.toml, so that a subclass may keep using their names.
+`python -m tests.compat.members` records them in members.toml here.
 """
 
 import importlib
@@ -13,20 +12,15 @@ from pathlib import Path
 
 import concur
 from concur import Machine, Node, Protocol
-from concur._internal.members import is_built_in
 from concur.crdts import Crdt
 from concur.honu import Engine
 from concur.workloads import Workload
 from tests.tidy.public import public
 
 LISTED = Path(__file__).with_name("members.toml")
-ADDED = Path(concur.__file__).parent / "_internal" / "members.toml"
-HEADERS = {
-    LISTED: "The members of each class that users may subclass, without the inherited ones.",
-    ADDED: "The members that each class has gained since its first release; see members.py.",
-}
-PROTECTED = (Crdt, Engine, Machine, Node, Protocol, Workload)
-"""These and their subclasses use `concur._internal.members`."""
+HEADER = "The members of each class that users may subclass, without the inherited ones."
+BASES = (Crdt, Engine, Machine, Node, Protocol, Workload)
+"""Their built-in subclasses are listed too."""
 OTHERS = (
     "Role", "Simulation", "histories.Nondeterministic", "machines.MachineCommand",
     "messages.Message", "promises.Statement", "properties.Property", "quorums.Quorums",
@@ -45,9 +39,9 @@ def classes():
     for package in (concur.parts, concur.protocols):
         for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
             found += vars(importlib.import_module(module.name)).values()
-    found = [cls for cls in found if inspect.isclass(cls) and issubclass(cls, PROTECTED)]
+    found = [cls for cls in found if inspect.isclass(cls) and issubclass(cls, BASES)]
     found += [pkgutil.resolve_name(f"concur:{name}") for name in OTHERS]
-    return {label(cls): cls for cls in found if is_built_in(cls)}
+    return {label(cls): cls for cls in found if cls.__module__.startswith("concur.")}
 
 
 def members(cls):
@@ -73,22 +67,12 @@ def read(path):
 
 
 def write(path, table):
-    lines = [f"# {HEADERS[path]}", "# Written by: python -m tests.compat.members"]
+    lines = [f"# {HEADER}", "# Written by: python -m tests.compat.members"]
     for name, names in sorted(table.items()):
         text = textwrap.fill(" ".join(sorted(names)), 96)
         lines.append(f'"{name}" = """\n{text}"""' if names else f'"{name}" = ""')
     path.write_text("\n".join(lines) + "\n")
 
 
-def main():
-    listed, added, known = read(LISTED), read(ADDED), classes()
-    for name, cls in sorted(known.items(), key=lambda item: len(item[1].__mro__)):
-        if name in listed and issubclass(cls, PROTECTED):
-            new = members(cls) - listed[name] - inherited(listed, cls) - inherited(added, cls)
-            added[name] = added.get(name, set()) | new
-    write(ADDED, {name: names for name, names in added.items() if names})
-    write(LISTED, current())
-
-
 if __name__ == "__main__":
-    main()
+    write(LISTED, current())

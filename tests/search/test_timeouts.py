@@ -93,7 +93,7 @@ def test_the_product_can_set_every_step(profile, trip_s, more):
     context = SearchContext(replicas=3, round_trip_s=trip_s, client_round_trip_s=trip_s)
     step = type(profile)(**{k: values[0] for k, values in profile.search_space(context).items()})
     for limit_s in (8.0, 5.0, 1.5, 0.6, 0.4):
-        step = step.shortened(limit_s, context, ("election_timeout_s", *more))
+        step = step._shortened(limit_s, context, ("election_timeout_s", *more))
         step.validate(3).require_whole_ticks()
         assert step.election_timeout_s[0] >= 5 * trip_s
         assert more or step.heartbeat_s == profile.heartbeat_s

@@ -186,7 +186,9 @@ class Machine(Generic[S, C]):
         if "commands" in cls.__dict__:
             check_command_types(getattr(cls, "name", cls.__name__), cls.commands)
         owner = next(kind for kind in cls.__mro__ if vars(kind).keys() & {"apply", "apply_steps"})
-        cls._has_steps = owner is not Machine and "apply_steps" in vars(owner)
+        cls._has_steps = (
+            owner is not Machine and "apply_steps" in vars(owner) and callable(cls.apply_steps)
+        )
 
     # --- semantics --------------------------------------------------------------------------------
 
@@ -408,7 +410,7 @@ class Machine(Generic[S, C]):
         return (self.snapshot_at(state, level),)
 
     def _streams(self) -> bool:
-        return "snapshot_pieces" in vars(type(self))
+        return "snapshot_pieces" in vars(type(self)) and callable(self.snapshot_pieces)
 
     def _stream(self, state: S) -> Iterable[bytes]:
         """Return the pieces for a node to write to a file."""

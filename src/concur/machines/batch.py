@@ -25,6 +25,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from concur._internal.hooks import hook
 from concur._internal.steps import Steps, finish
 from concur.errors import BadInput
 from concur.features import ANNOUNCED, FIRST, LATEST
@@ -182,7 +183,8 @@ class Batch(Machine[S, tuple[Any, ...]]):
         return all(type(each) is Malformed or read_only(each) for each in command)
 
     def may_grow(self, command: tuple[Any, ...]) -> bool:
-        return any(type(each) is not Malformed and self.inner.may_grow(each) for each in command)
+        may_grow = hook(self.inner, "may_grow")
+        return any(type(each) is not Malformed and may_grow(each) for each in command)
 
     def conflicts(self, a: tuple[Any, ...], b: tuple[Any, ...]) -> bool:
         conflicts = self.inner.conflicts

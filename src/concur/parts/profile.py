@@ -36,16 +36,16 @@ class Profile(HeartbeatProtocol):
     """The name and the version whose sources the profile follows."""
     settable: ClassVar[tuple[str, ...]] = ()
     heartbeats_per_tick: ClassVar[int] = 1
-    heartbeats_lost: ClassVar[int] = 1
+    _heartbeats_lost: ClassVar[int] = 1
     """How many heartbeats of the election timeout may have passed when a stall begins."""
-    election_ticks_min: ClassVar[int] = 3
-    election_s_min: ClassVar[float] = 0.0
+    _election_ticks_min: ClassVar[int] = 3
+    _election_s_min: ClassVar[float] = 0.0
     """The shortest election timeout that a search advises on any network."""
-    setting_names: ClassVar[Mapping[str, str]] = {
+    _setting_names: ClassVar[Mapping[str, str]] = {
         name: name for name in ("election_timeout_s", "heartbeat_s", "deadline_s")
     }
-    """The product's names for the election timeout, `tick_s` and `client_timeout_s`."""
-    deadline_price: ClassVar[str] = "slower requests fail"
+    """The product's names for the election timeout, `_tick_s` and `_client_timeout_s`."""
+    _deadline_price: ClassVar[str] = "slower requests fail"
     ports: ClassVar[tuple[int, ...]] = ()
     """The usual ports of a `Member`."""
     suffix: ClassVar[str] = ""
@@ -71,12 +71,12 @@ class Profile(HeartbeatProtocol):
         return max(self.election_timeout_s[1], self.deadline_s / 2)
 
     @property
-    def tick_s(self) -> float:
+    def _tick_s(self) -> float:
         """The unit in which the product counts its election timeout."""
         return self.heartbeats_per_tick * self.heartbeat_s
 
     @property
-    def client_timeout_s(self) -> float:
+    def _client_timeout_s(self) -> float:
         """The timeout that a real client sets to get `deadline_s`."""
         return self.deadline_s
 
@@ -90,12 +90,17 @@ class Profile(HeartbeatProtocol):
 
     def require_whole_ticks(self) -> None:
         """Raise BadInput unless the product's configuration can express these timeouts."""
-        tick_s, timeout_s = self.tick_s, self.election_timeout_s[0]
+        tick_s, timeout_s = self._tick_s, self.election_timeout_s[0]
         if not (_is_multiple(tick_s, 0.001) and _is_multiple(timeout_s, tick_s)):
             raise BadInput(
                 f"{self.label}: heartbeat_s gives a tick of {tick_s:g} s, and election_timeout_s "
                 f"is {timeout_s:g}; expected whole milliseconds, and a whole number of ticks"
             )
+
+    def searched_heartbeat_s(self, least_s: float) -> float:
+        """Return the heartbeat that the caller has set, or else a round one for the network."""
+        is_set = self.heartbeat_s != self.parameters["heartbeat_s"].default
+        return self.heartbeat_s if is_set else round_up_s(least_s)
 
     def search_space(self, context: SearchContext) -> SearchSpace:
         """Keep the timeouts, unless the round trips need longer ones."""
@@ -103,29 +108,28 @@ class Profile(HeartbeatProtocol):
         return {
             "heartbeat_s": (self.heartbeat_s,),
             "election_timeout_s": (self._timeout_range(self._in_whole_ticks(timeout_s)),),
-            "deadline_s": (max(self.deadline_s, self.least_deadline_s(context)),),
+            "deadline_s": (max(self.deadline_s, self._least_deadline_s(context)),),
         }
 
-    def least_deadline_s(self, context: SearchContext) -> float:
-        """Return a deadline that a request meets without a failure, even if a server pauses."""
-        return round_up_s(max(context.client_round_trip_s + 6 * context.round_trip_s, 1.0))
+    def _least_deadline_s(self, context: SearchContext) -> float:
+        return request_deadline_s(context)
 
-    def shortened(self, limit_s: float, context: SearchContext, free: Container[str]) -> Self:
+    def _shortened(self, limit_s: float, context: SearchContext, free: Container[str]) -> Self:
         """Return a copy whose `free` timeouts are cut to `limit_s`, or what the network allows."""
         shorter = self.clone()
-        deadline_s = max(limit_s, self.least_deadline_s(context))
+        deadline_s = max(limit_s, self._least_deadline_s(context))
         if "deadline_s" in free and deadline_s < self.deadline_s:
             shorter = shorter.set_params(deadline_s=deadline_s)
         network_s = _units(ROUND_TRIPS_MIN * context.round_trip_s, 0.1) / 10
-        timeout_s = max(limit_s, network_s, self.election_s_min)
+        timeout_s = max(limit_s, network_s, self._election_s_min)
         if "heartbeat_s" not in free:
             timeout_s = self._in_whole_ticks(timeout_s)
         if "election_timeout_s" in free and timeout_s < self.election_timeout_s[0]:
             shorter = shorter.set_params(election_timeout_s=self._timeout_range(timeout_s))
-            return shorter.with_fitting_heartbeat()
+            return shorter._with_fitting_heartbeat()
         return shorter
 
-    def with_fitting_heartbeat(self) -> Self:
+    def _with_fitting_heartbeat(self) -> Self:
         """Return this profile, with another heartbeat if its election timeout needs one."""
         timeout_s = self.election_timeout_s[0]
         if self._in_whole_ticks(timeout_s) == timeout_s:
@@ -133,14 +137,14 @@ class Profile(HeartbeatProtocol):
         return self.clone().set_params(heartbeat_s=round(timeout_s / HEARTBEATS, 6))
 
     def _in_whole_ticks(self, timeout_s: float) -> float:
-        ticks = max(_units(timeout_s, self.tick_s), self.election_ticks_min)
-        return round(ticks * self.tick_s, 6)
+        ticks = max(_units(timeout_s, self._tick_s), self._election_ticks_min)
+        return round(ticks * self._tick_s, 6)
 
     def _timeout_range(self, timeout_s: float) -> tuple[float, float]:
         low_s, high_s = self.parameters["election_timeout_s"].default
         return timeout_s, timeout_s * (high_s / low_s)
 
-    def other_changes(self) -> Iterable[str]:
+    def _other_changes(self) -> Iterable[str]:
         """Yield the reason for each setting, other than a timeout, that a search changes."""
         return ()
 
@@ -165,6 +169,11 @@ def round_up_s(seconds: float) -> float:
     digits, exponent = f"{seconds:e}".split("e")
     whole, fraction = divmod(float(digits), 1)
     return float(f"{whole + (fraction > 0)}e{exponent}")
+
+
+def request_deadline_s(context: SearchContext) -> float:
+    """Return a deadline that a request meets without a failure, even if a server pauses."""
+    return round_up_s(max(context.client_round_trip_s + 6 * context.round_trip_s, 1.0))
 
 
 def _units(value: float, unit: float) -> int:

@@ -51,7 +51,7 @@ def longest_stall_s(protocol: Protocol) -> float | None:
     parameters = protocol.get_params()
     if not (isinstance(parameters.get(ELECTION), tuple) and HEARTBEAT in parameters):
         return None
-    heartbeats = protocol.heartbeats_lost if isinstance(protocol, Profile) else 1
+    heartbeats = protocol._heartbeats_lost if isinstance(protocol, Profile) else 1
     return float(round(parameters[ELECTION][0] - heartbeats * parameters[HEARTBEAT], 6))
 
 
@@ -80,18 +80,18 @@ def _election(protocol: Protocol) -> Change:
     price = f"the longest stall that causes no {event} goes from {before_s:g} to {stall_s:g} s"
     if new_s > old_s:
         price = f"slower failover; {price}"
-    name = protocol.setting_names[ELECTION] if isinstance(protocol, Profile) else ELECTION
+    name = protocol._setting_names[ELECTION] if isinstance(protocol, Profile) else ELECTION
     return Change(ELECTION, name, old_s, new_s, ASKED, price, before_s, stall_s)
 
 
 def _of_product(profile: Profile) -> Iterator[Change]:
-    default, names = type(profile)(), profile.setting_names
+    default, names = type(profile)(), profile._setting_names
     price = "more heartbeats"
-    if profile.tick_s > default.tick_s:
+    if profile._tick_s > default._tick_s:
         price = f"the longest stall that causes no election is {longest_stall_s(profile):g} s"
-    yield Change(HEARTBEAT, names[HEARTBEAT], default.tick_s, profile.tick_s, ASKED, price)
-    price = profile.deadline_price
+    yield Change(HEARTBEAT, names[HEARTBEAT], default._tick_s, profile._tick_s, ASKED, price)
+    price = profile._deadline_price
     if profile.deadline_s > default.deadline_s:
         price = "clients wait longer for a dead server"
-    old_s, new_s = default.client_timeout_s, profile.client_timeout_s
+    old_s, new_s = default._client_timeout_s, profile._client_timeout_s
     yield Change(DEADLINE, names[DEADLINE], old_s, new_s, ASKED, price)

@@ -252,9 +252,9 @@ class Etcd(Profile, Raft):
     situations = ()  # type: ignore[assignment]
     tags = Tags(leader=True, recovers_wiped=False)
     settable = ("pre_vote",)
-    heartbeats_lost = 2  # a follower's first tick is already under way
-    election_ticks_min = ELECTION_TICKS_MIN
-    setting_names: ClassVar[Mapping[str, str]] = {
+    _heartbeats_lost = 2  # a follower's first tick is already under way
+    _election_ticks_min = ELECTION_TICKS_MIN
+    _setting_names: ClassVar[Mapping[str, str]] = {
         "election_timeout_s": "election-timeout",
         "heartbeat_s": "heartbeat-interval",
         "deadline_s": "the request deadline",
@@ -285,7 +285,7 @@ class Etcd(Profile, Raft):
     def search_space(self, context: SearchContext) -> SearchSpace:
         return super().search_space(context) | {"pre_vote": (True,)}
 
-    def other_changes(self) -> Iterable[str]:
+    def _other_changes(self) -> Iterable[str]:
         if self.pre_vote:
             yield (
                 "pre-vote is on, as it is from etcd 3.5, so that a member that rejoins cannot "

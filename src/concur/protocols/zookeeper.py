@@ -263,13 +263,13 @@ class ZooKeeper(Profile, Zab):
     tags = Tags(leader=True, recovers_wiped=False, consistency="sequential")
     settable = ("reconnect_s_max", "read_replicas")
     heartbeats_per_tick = 2
-    election_s_min = 1.0
-    setting_names: ClassVar[Mapping[str, str]] = {
+    _election_s_min = 1.0
+    _setting_names: ClassVar[Mapping[str, str]] = {
         "election_timeout_s": "syncLimit times tickTime",
         "heartbeat_s": "tickTime",
         "deadline_s": "the session timeout",
     }
-    deadline_price = "a client that is silent for that long loses its session and its locks"
+    _deadline_price = "a client that is silent for that long loses its session and its locks"
     ports = (2181, 2888, 3888)
     suffix = ".cfg"
     replica, client = ZooKeeperServer, ZooKeeperClient
@@ -292,7 +292,7 @@ class ZooKeeper(Profile, Zab):
     )
 
     @property
-    def read_replica_ids(self) -> tuple[str, ...]:
+    def _read_replica_ids(self) -> tuple[str, ...]:
         return self.read_replicas
 
     def problems(self, replicas: int) -> Iterable[str]:
@@ -300,8 +300,8 @@ class ZooKeeper(Profile, Zab):
         if len(set(self.election_timeout_s)) > 1:
             yield f"election_timeout_s {self.election_timeout_s}: is not random, expected [T,T]"
 
-    def least_deadline_s(self, context: SearchContext) -> float:
-        return 2 * super().least_deadline_s(context)
+    def _least_deadline_s(self, context: SearchContext) -> float:
+        return 2 * super()._least_deadline_s(context)
 
     def request_paths(self, replicas: int) -> tuple[RequestPath, RequestPath]:
         return RequestPath("nearest"), RequestPath("forwarded", replicas // 2 + 1, lower_bound=True)
@@ -312,7 +312,7 @@ class ZooKeeper(Profile, Zab):
         return round(1500 * self.deadline_s)
 
     @property
-    def client_timeout_s(self) -> float:
+    def _client_timeout_s(self) -> float:
         return self.session_timeout_ms / 1000
 
     def wire_bytes(self, message: Message) -> int | None:
@@ -331,7 +331,7 @@ class ZooKeeper(Profile, Zab):
         return None
 
     def configuration(self, node: str, members: Mapping[str, Member], storage: str) -> str:
-        tick_s, timeout_s = self.tick_s, self.election_timeout_s[0]
+        tick_s, timeout_s = self._tick_s, self.election_timeout_s[0]
         self.require_whole_ticks()
         settings = {
             "tickTime": round(1000 * tick_s),
@@ -353,7 +353,7 @@ class ZooKeeper(Profile, Zab):
 
     def _tuning(self) -> dict[str, int]:
         """Return the optional settings that differ from what ZooKeeper would use anyway."""
-        tick_ms, settings = round(1000 * self.tick_s), {}
+        tick_ms, settings = round(1000 * self._tick_s), {}
         if self.session_timeout_ms < 2 * tick_ms:
             settings["minSessionTimeout"] = self.session_timeout_ms
         if (longest_ms := max(SESSION_MS_MAX, self.session_timeout_ms)) > 20 * tick_ms:

@@ -36,6 +36,7 @@ from concur.simulate.networks import Network
 from concur.simulate.probes.commands import can_probe
 from concur.simulate.probes.probe import Pace, clients_per_probe
 from concur.workloads import Workload
+from concur.workloads.base import records_of
 
 RECORDS_MAX, RECORDS_AT_ONCE = 1000, 100
 """How many of a workload's records are written before it starts."""
@@ -250,7 +251,7 @@ class Run:
                 "records; try smaller values, or a longer deadline_s"
             )
 
-        records = islice(self.workload.records(), RECORDS_MAX)
+        records = islice(records_of(self.workload), RECORDS_MAX)
         while some := list(islice(records, RECORDS_AT_ONCE)):
             await asyncio.gather(*map(write, some))
 

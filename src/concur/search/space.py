@@ -273,7 +273,7 @@ class _Space:
                 chosen = dict(zip(grid, indices, strict=True))
                 protocol = base.clone().set_params(**{k: grid[k][i] for k, i in chosen.items()})
                 if isinstance(protocol, Profile) and "heartbeat_s" in tuned:
-                    protocol = protocol.with_fitting_heartbeat()
+                    protocol = protocol._with_fitting_heartbeat()
                 try:
                     yield _Variant(self._validated(protocol, replicas), origin | chosen, tuned)
                 except BadInput as error:

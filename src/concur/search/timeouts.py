@@ -64,7 +64,7 @@ def _steps(evaluator: Evaluator, trial: Trial) -> list[Deployment]:
     outage_s = min((b.bound for b in missed if b.metric in DOWNTIMES), default=math.inf)
     context, steps = context_of(one, evaluator.given), []
     for limit_s in [s for s in LIMITS_S if s < outage_s] or LIMITS_S[-1:]:
-        shorter = profile.shortened(limit_s, context, one.tuned)
+        shorter = profile._shortened(limit_s, context, one.tuned)
         if shorter != profile:
             steps.append(replace(one, protocol=shorter, shortened_for=reason))
             profile = shorter

@@ -16,6 +16,7 @@ from concur.search.shape import Cluster, Shape
 from concur.search_hints import RequestPath
 from concur.simulate.prices import Bill, Prices
 from concur.simulate.traffic import Traffic, link_utilization
+from concur.workloads.base import records_of
 
 MESSAGE_BYTES = 30
 """A typical message without a value."""
@@ -37,7 +38,7 @@ class TrafficEstimate:
         self.rates = {site: rate * weight for site, weight in clients.items()}
         self.read_share = read_share(given)
         writes = [one for one in sampled_commands(given) if not given.machine.read_only(one)]
-        writes = writes or list(islice(given.workload.records(), SAMPLED_RECORDS))
+        writes = writes or list(islice(records_of(given.workload), SAMPLED_RECORDS))
         self.value_bytes = fmean([len(given.machine.encode(one)) for one in writes] or [0])
         self._shared_link = cache(given.network.shared_link)
 

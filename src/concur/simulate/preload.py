@@ -6,6 +6,7 @@ from typing import Any
 from concur.histories import History
 from concur.machines import Machine
 from concur.workloads import Workload
+from concur.workloads.base import records_of
 
 
 def preloaded(
@@ -16,7 +17,7 @@ def preloaded(
     Replicas then start as if restored from one backup. The commands of the load phase go into
     `history` as completed at time 0, so that the history can be checked on its own.
     """
-    commands = tuple(workload.records())
+    commands = tuple(records_of(workload))
     if not commands:
         return machine
 

@@ -216,7 +216,7 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
 
     def records(self) -> Iterator[Any]:
         """Return the commands of `preload` as `machine()` takes them."""
-        return map(as_coordination, self.preload()) if self.translated else self.preload()
+        return records_of(self)
 
     def notes(self) -> tuple[str, ...]:
         """Return one sentence for each way in which a preset differs from its source."""
@@ -256,6 +256,12 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
         own = [field for field in self.__struct_fields__ if field not in Workload.__struct_fields__]
         given = [f"{field}={getattr(self, field)}" for field in own]
         return f"{self.summary} ({', '.join(given)})" if given else self.summary
+
+
+def records_of(workload: Workload) -> Iterator[Any]:
+    """Return `Workload.records`, whose name a subclass may use for something else."""
+    commands = workload.preload()
+    return map(as_coordination, commands) if workload.translated else commands
 
 
 class UniqueValues:

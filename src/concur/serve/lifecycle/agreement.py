@@ -17,6 +17,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from concur._internal.hooks import hook
 from concur._internal.loggers import get_logger
 from concur.base import Protocol
 from concur.errors import BadInput
@@ -76,7 +77,7 @@ async def settle(
     """
     config, book, nodes = first.config, first.directory.book, first.directory.nodes
     voters = tuple(n for n in book.nodes if n in book.founders + book.named(State.JOINED))
-    voters = tuple(n for n in voters if n not in first.protocol.read_replica_ids)
+    voters = tuple(n for n in voters if n not in first.protocol._read_replica_ids)
     others = [at for name, at in nodes.items() if name != config.node]
     situation = Situation(
         replace(config, init=False), first.protocol, first.report(), Storage.INTACT
@@ -204,7 +205,7 @@ class Agreement(Service):
             one, other = (configured(config, s.values).make_protocol().validate(size) for s in pair)
         except BadInput:
             return False
-        return not one.unsafe_beside(other, size)
+        return not hook(one, "unsafe_beside")(other, size)
 
     def apply(self) -> None:
         """Override the configuration with the cluster's values. Raises BadInput."""
@@ -272,7 +273,7 @@ class Agreement(Service):
             return ""
         config = self.server.config
         holder = replace(config, parameters=report.parameters)._protocol()
-        assumed = {name: holder.get_params()[name] for name in holder.lease_params()}
+        assumed = {name: holder.get_params()[name] for name in hook(holder, "lease_params")()}
         return difference(report.node, assumed, config.node, self.server.protocol.get_params())
 
     def refusal(self, peer: str) -> str:

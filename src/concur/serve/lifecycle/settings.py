@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from concur._internal.hooks import hook
 from concur.base import Protocol
 from concur.errors import BadInput
 from concur.serve.config import NodeConfig
@@ -68,11 +69,12 @@ class Settings(msgspec.Struct, frozen=True):
 
 def _canonical(protocol: Protocol, replicas: int) -> dict[str, Any]:
     """Return the derived parameters, with the default wherever that has the same effect."""
-    values = effect = protocol.derived_params(replicas)
+    effect: dict[str, Any] = hook(protocol, "derived_params")(replicas)
+    values = effect
     for name in effect:
         shorter = values | {name: protocol.parameters[name].default}
         with suppress(BadInput):
-            if protocol.clone().set_params(**shorter).derived_params(replicas) == effect:
+            if hook(protocol.clone().set_params(**shorter), "derived_params")(replicas) == effect:
                 values = shorter
     return values
 

@@ -6,6 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 
+from concur._internal.hooks import hook
 from concur._internal.loggers import get_logger
 from concur.serve.interfaces import Monitored
 from concur.serve.lifecycle.remedies import Remedy
@@ -109,7 +110,7 @@ class Health(Service):
             lost.add(server.config.node)
         if not lost or server.protocol.tags.membership:
             return
-        needed = server.protocol.derived_params(len(members)).get("phase1_quorum", 0)
+        needed = hook(server.protocol, "derived_params")(len(members)).get("phase1_quorum", 0)
         if len(members) // 2 < len(set(members) - lost) < needed:
             names = ", ".join(sorted(lost))
             cause = f"an election needs {needed} nodes (phase1_quorum), and {names} lost its state"

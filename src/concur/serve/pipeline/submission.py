@@ -18,6 +18,7 @@ from typing import Any
 
 import msgspec
 
+from concur._internal.hooks import hook
 from concur.base import Protocol
 from concur.effects import Definite, Indefinite, Ok, Outcome
 from concur.errors import BadInput
@@ -190,7 +191,7 @@ class Submitter:
             batch.bodies, batch.commands = batch.bodies[:end], batch.commands[:end]
             batch.joined = b""
         if why:
-            grows = self._machine.inner.may_grow
+            grows = hook(self._machine.inner, "may_grow")
             self._refuse(batch, lambda c: why if grows(c) and c not in room.owed else "", Full)
         self._send(batch)
 
@@ -326,7 +327,7 @@ def submit_to_shards(gate: Gate, invoke: Submit, body: bytes, done: Done) -> Non
         step = decode(body[1:], steps.Step)
         grows = type(step) is steps.Attempt and any(v != encode(None) for _, v in step.writes)
     else:
-        grows = gate.machine.inner.may_grow(gate.machine.inner.recall(body))
+        grows = hook(gate.machine.inner, "may_grow")(gate.machine.inner.recall(body))
     if grows and (why := gate.room.refusal(len(body))):
         done(Definite(why))
     else:

@@ -15,6 +15,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from concur._internal.hooks import hook
 from concur.features import QUOTAS
 from concur.machines import Machine, Redis
 from concur.machines.redis.keyspace import Keyspace
@@ -174,13 +175,15 @@ class Capacity(Service):
         self._budget = max(left, limit // 8) // STATE_COPIES
         self._journal_bytes, memory = server.store.journal.size, None
         if server.shards is None and server.config.node in server.topology.universe:
-            memory, self.used, self.quota = machine.footprint(server.committed.machine_state)
+            memory, self.used, self.quota = hook(machine, "footprint")(
+                server.committed.machine_state
+            )
         if isinstance(machine, Redis) and server.upgrades.used < QUOTAS:
             self._check_restored()
         if memory is not None or is_poll:
             self.memory = self._estimated() if memory is None else memory
         self._total = self._all_memory()
-        if type(machine).may_grow is Machine.may_grow:
+        if getattr(hook(machine, "may_grow"), "__func__", None) is Machine.may_grow:
             return  # refusing all writes would leave no way to delete
         was_full, self.lacks_memory = self.lacks_memory, self._total > self._budget
         if was_full and self.lacks_memory and not is_poll:
