@@ -59,6 +59,10 @@ def test_an_edited_field_is_refused_and_loses_nothing(tmp_path):
     assert add(tmp_path, tally(1)) == 2
 
 
+def test_the_replicas_process_may_make_a_node_that_it_does_not_start(tmp_path):
+    assert add(tmp_path, tally(1), setup=lambda: concur.aio.embed(directory=tmp_path)) == 1
+
+
 def test_setup_runs_in_the_replicas_process(tmp_path):
     path = tmp_path / "pid"
     with concur.embed(directory=tmp_path, setup=lambda: path.write_text(str(os.getpid()))) as node:

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, Self
 from concur._internal.loggers import get_logger
 from concur.base import Protocol
 from concur.embedded.background import CLOSED
-from concur.embedded.control import Launch
+from concur.embedded.control import IN_REPLICA, Launch
 from concur.embedded.handle import AsyncNode
 from concur.embedded.machine import Embedded
 from concur.embedded.objects.execution import CodeMismatch
@@ -349,6 +349,11 @@ class AsyncEmbeddedNode(AsyncClusterNode):
         return (self._process and self._process.why_not_ready) or self._waiting_for
 
     async def _open(self) -> AsyncClient:
+        if IN_REPLICA in os.environ:
+            raise BadInput(
+                "embed: called again in the replica's process, by setup= or by an import; "
+                f"skip this call if {IN_REPLICA!r} is in os.environ"
+            )
         config = self._launch.config
         if config.join and not (config.path(config.directory) / layout.NODES).exists():
             await self._check_classes(await self._discover(config.join, config.tls_files()))

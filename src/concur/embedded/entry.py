@@ -11,7 +11,6 @@ import msgspec
 from concur._internal.extras import install_extra
 from concur.base import Protocol, import_name
 from concur.embedded.cluster import AsyncConnectedNode, AsyncEmbeddedNode
-from concur.embedded.control import IN_REPLICA
 from concur.embedded.machine import Embedded
 from concur.errors import BadInput
 from concur.protocols import as_protocol, split_settings
@@ -118,11 +117,6 @@ def embed(
     ...     async with concur.aio.embed(directory="data") as node:
     ...         await node.counter("starts").add()
     """
-    if IN_REPLICA in os.environ:
-        raise BadInput(
-            "embed: called again in the replica's process, by setup= or by an import; skip this "
-            f"call if {IN_REPLICA!r} is in os.environ"
-        )
     if setup is not None and (not callable(setup) or iscoroutinefunction(setup)):
         raise BadInput(f"setup={setup!r}, expected a plain function such as django.setup")
     if accept_edits not in (True, False):
