@@ -226,3 +226,12 @@ def test_a_counter_needs_a_successful_add_and_is_no_model():
     edn("add 1 | fail 1", "add 1 | info 1", final(0))
     concur_json("check", "h", "--checker", "g-counter", status=3)
     assert "use --checker g-counter" in concur("check", "h", "--model", "g-counter").stderr
+
+
+@pytest.mark.parametrize(("added", "status"), [("[:w 1 1]", 2), ("", 1)])
+def test_a_write_that_an_indeterminate_transaction_may_have_added_is_no_anomaly(added, status):
+    first, last = f"txn [[:r 1 nil]] | ok [[:r 1 nil] {added}]", "txn [[:r 1 nil]] | ok [[:r 1 2]]"
+    edn(first, "txn [[:r 1 nil]] | info nil", last)
+    assert concur("check", "h", "--model", "rw-register").exit_code == status
+    edn(first, "txn [[:r 1 nil]] | info [[:r 1 nil] [:w 1 2]]", last)
+    assert concur_json("check", "h", "--model", "rw-register")["valid"] is True

@@ -87,6 +87,9 @@ class Transactions:
         self.all = [
             Transaction(op, [] if self.bare and _is_bare(op) else _steps(op)) for op in operations
         ]
+        if any(map(_adds_steps, operations)):  # then an invocation need not list all writes
+            unlisted = (op for op in operations if op.result is None and not _is_single(op))
+            self.bare |= {op.type: op for op in unlisted if op.type != "ok"}
         self.model = model or (
             history.model if history.model in TRANSACTION_MODELS else self._inferred_model()
         )
