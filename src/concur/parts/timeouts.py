@@ -85,7 +85,8 @@ def _election(protocol: Protocol) -> Change:
 
 
 def _of_product(profile: Profile) -> Iterator[Change]:
-    default, names = type(profile)(), profile._setting_names
+    default = type(profile)()  # type: ignore[call-arg]  # each product has its defaults
+    names = profile._setting_names
     price = "more heartbeats"
     if profile._tick_s > default._tick_s:
         price = f"the longest stall that causes no election is {longest_stall_s(profile):g} s"
