@@ -681,46 +681,29 @@ class Protocol(_Described):
     @property
     def has_roles(self) -> bool:
         """Whether it has witnesses, read replicas or local reads (`concur.parts.roles`)."""
-        return self._has_roles
+        return False
 
     @property
     def witness_ids(self) -> tuple[str, ...]:
         """The voters that serve no clients."""
-        return self._witness_ids
+        return ()
 
     @property
     def read_replica_ids(self) -> tuple[str, ...]:
         """The spares that follow the log and serve reads. They never vote."""
-        return self._read_replica_ids
+        return ()
 
     def check_spares(self, replicas: int, spares: int) -> None:
         """Raise BadInput unless it can run on the voters r1 to rN and `spares` further replicas."""
-        self._check_spares(replicas, spares)
-
-    # Concur uses these four, because a subclass may have its own use for the public names.
-
-    @property
-    def _has_roles(self) -> bool:
-        return False
-
-    @property
-    def _witness_ids(self) -> tuple[str, ...]:
-        return ()
-
-    @property
-    def _read_replica_ids(self) -> tuple[str, ...]:
-        return ()
-
-    def _check_spares(self, replicas: int, spares: int) -> None:
-        names = [f"r{at + 1}" for at in range(replicas + len(self._read_replica_ids))]
+        names = [f"r{at + 1}" for at in range(replicas + len(self.read_replica_ids))]
         voters, readers = names[:replicas], names[replicas:]
-        if {*self._witness_ids} - {*voters}:
+        if {*self.witness_ids} - {*voters}:
             raise BadInput(
-                f"witnesses: {listed(self._witness_ids)}, expected among {listed(voters)}"
+                f"witnesses: {listed(self.witness_ids)}, expected among {listed(voters)}"
             )
-        if {*self._read_replica_ids} != {*readers}:
+        if {*self.read_replica_ids} != {*readers}:
             raise BadInput(
-                f"read_replicas: {listed(self._read_replica_ids)}, expected {listed(readers)}, "
+                f"read_replicas: {listed(self.read_replica_ids)}, expected {listed(readers)}, "
                 f"after the {replicas} voters"
             )
         if spares < len(readers):
@@ -744,7 +727,7 @@ class Protocol(_Described):
                 raise BadInput(f"{self.label}.{name}: {value!r}, expected {declared.describe()}")
             if isinstance(value, Protocol):
                 value.validate(replicas)
-                if value._has_roles:
+                if value.has_roles:
                     raise BadInput(f"{self.label}.{name}: {NO_INNER_ROLES}")
         for problem in self.problems(replicas):
             raise BadInput(f"{self.label}: {problem}")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from concur import BadInput, Raft, Simulation, parameter
+from concur import BadInput, Raft, Simulation
 from concur.machines import Batch, KeyValue
 from concur.machines.kv import Delete, Get, Put
 from concur.workloads import ClientScript, Workload
@@ -57,8 +57,6 @@ def test_a_workload_has_its_own_records(kind):
 
 def test_a_protocol_has_its_own_attributes():
     class Own(Raft):
-        check_spares: bool = parameter(default=True)
-        has_roles = witness_ids = read_replica_ids = 7
         derived_params = tolerated_differences = "own"
 
     assert history(Own()) == history()
@@ -86,3 +84,12 @@ def test_only_a_callable_overrides_a_hook():
     assert not Batch(Own(lambda command: False)).may_grow(put)
     state, _ = batch.apply(batch.initial(), put)
     assert batch.restore(b"".join(batch._stream(state))) == state
+
+
+def test_a_documented_member_can_be_overridden():
+    class Own(Raft):
+        def check_spares(self, replicas, spares):
+            raise BadInput("no spares")
+
+    with pytest.raises(BadInput, match="no spares"):
+        history(Own())

@@ -165,7 +165,7 @@ def _check(case: "Case") -> None:
     note_unplaced("client", where.client_regions, case.clients)
     if case.spares is not None:
         whole("spares", case.spares, 0, REPLICAS_MAX)
-    case.protocol._check_spares(case.replicas, case.spares or len(case.protocol._read_replica_ids))
+    case.protocol.check_spares(case.replicas, case.spares or len(case.protocol.read_replica_ids))
     between("seconds", case.seconds, 0.001, 1_000_000)
     wrong = impossible(
         case.faults,

@@ -76,7 +76,7 @@ def _deployment(
     spares: int | None,
 ) -> _Deployment:
     weakest = min(ranked, key=lambda p: p.crash_tolerance(replicas))
-    spares = len(weakest._read_replica_ids) + _spares(faults, tags, spares)
+    spares = len(weakest.read_replica_ids) + _spares(faults, tags, spares)
     return _Deployment(weakest, replicas, clients, spares)
 
 

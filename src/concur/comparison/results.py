@@ -353,7 +353,7 @@ def row_of(
     figures, spread = ({}, {}) if broken else _figures(runs)
     servers = [role.count for role in protocol.roles() if role.place == "replica"]
     baseline = servers == [1] and not protocol.tags.crash_tolerant
-    config = Config.of(protocol.roles(), len(replica_regions), 0, len(protocol._read_replica_ids))
+    config = Config.of(protocol.roles(), len(replica_regions), 0, len(protocol.read_replica_ids))
     where = "" if failed is None or failed in runs else " of the sweep"
     if failed is not None and failed.lost:
         where = f" without {failed.lost}"
@@ -372,7 +372,7 @@ def row_of(
         replica_regions=replica_regions[:1] if baseline else replica_regions,
         sweep=None if broken else sweep,
         losses=() if broken else losses_of(loss_runs),
-        witness_regions=tuple(replica_regions[int(id[1:]) - 1] for id in protocol._witness_ids),
+        witness_regions=tuple(replica_regions[int(id[1:]) - 1] for id in protocol.witness_ids),
         durable=protocol.tags.durable,
         product=protocol.product if isinstance(protocol, Profile) else "",
         changed_defaults=tuple(changes(protocol)) if isinstance(protocol, Profile) else (),

@@ -29,9 +29,9 @@ def with_roles(protocol: Protocol, given: Setting, replicas: int) -> Protocol:
         raise BadInput(f"{protocol.label}: {why}, expected raft or multi-paxos")
     ids = tuple(f"r{at + 1}" for at in range(replicas + len(given.read_replicas)))
     witnesses = ids[max(replicas - len(given.witnesses), 0) : replicas]
-    if not witnesses and {*protocol._witness_ids} <= {*ids[1:replicas]}:
-        witnesses = protocol._witness_ids  # any followers, wherever they are placed
-    own = protocol._witness_ids, protocol._read_replica_ids
+    if not witnesses and {*protocol.witness_ids} <= {*ids[1:replicas]}:
+        witnesses = protocol.witness_ids  # any followers, wherever they are placed
+    own = protocol.witness_ids, protocol.read_replica_ids
     for name, named, placed in zip(OPTIONS, own, (witnesses, ids[replicas:]), strict=True):
         if named and named != placed:
             raise BadInput(

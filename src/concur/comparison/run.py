@@ -459,7 +459,7 @@ def _bill(given: Setting, done: Measurement) -> Bill | None:
     world, failed = done.world_, done.metrics_["unanswered"]
     if given.prices is None or failed >= FAILED_SHARE_MAX * (failed + done.metrics_["commands"]):
         return None
-    witnesses = done.protocol._witness_ids
+    witnesses = done.protocol.witness_ids
     others = [h for h in server_hosts(world.config, done.protocol.roles()) if h not in witnesses]
     return given.prices.bill(
         given.network, done.traffic_, map(world.region_of, others), map(world.region_of, witnesses)

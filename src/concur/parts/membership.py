@@ -58,7 +58,7 @@ def leader_candidates(protocol: Protocol, config: Config) -> tuple[str, ...]:
     """Return the nodes to which leadership can be moved on request."""
     kinds = ClaimLeadership, TransferLeadership
     able = [role for role in protocol.roles() if any(map(role.node.has_handler, kinds))]
-    barred = (*protocol._witness_ids, *protocol._read_replica_ids)
+    barred = (*protocol.witness_ids, *protocol.read_replica_ids)
     return tuple([id for role in able for id in config.role(role.name) if id not in barred])
 
 

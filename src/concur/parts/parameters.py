@@ -221,7 +221,7 @@ class PreVoteProtocol(HeartbeatProtocol):
         return self.clone().set_params(pre_vote=False)
 
     def tells_time(self, role: Role, world: Circumstances) -> bool:
-        return self.pre_vote or self._has_roles or role.place == "client"
+        return self.pre_vote or self.has_roles or role.place == "client"
 
 
 def timeout_problems(heartbeat_s: float, election_timeout_s: tuple[float, float]) -> Iterable[str]:

@@ -119,26 +119,26 @@ class RoleProtocol(HeartbeatProtocol):
         return is_same and issubclass(self.role_replica, self.replica)
 
     @property
-    def _has_roles(self) -> bool:
+    def has_roles(self) -> bool:
         return bool(self.witnesses or self.read_replicas or self.staleness_s)
 
     @property
-    def _witness_ids(self) -> tuple[str, ...]:
+    def witness_ids(self) -> tuple[str, ...]:
         return self.witnesses
 
     @property
-    def _read_replica_ids(self) -> tuple[str, ...]:
+    def read_replica_ids(self) -> tuple[str, ...]:
         return self.read_replicas
 
     def with_roles(self, replica: Role, client: Role, *others: Role) -> tuple[Role, ...]:
         """Return the protocol's roles, with the node classes that its parameters need."""
-        if not self._has_roles:
+        if not self.has_roles:
             return replica, client, *others
         return replace(replica, node=self.role_replica), replace(client, node=RoleClient), *others
 
     def problems(self, replicas: int) -> Iterable[str]:
         yield from super().problems(replicas)
-        if not self._has_roles:
+        if not self.has_roles:
             return
         if not self.supports_roles:
             yield "witnesses, read_replicas and staleness_s need plain raft or multi-paxos"

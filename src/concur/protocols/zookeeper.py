@@ -292,7 +292,7 @@ class ZooKeeper(Profile, Zab):
     )
 
     @property
-    def _read_replica_ids(self) -> tuple[str, ...]:
+    def read_replica_ids(self) -> tuple[str, ...]:
         return self.read_replicas
 
     def problems(self, replicas: int) -> Iterable[str]:

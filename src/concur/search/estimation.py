@@ -119,7 +119,7 @@ def _estimable(named: Named) -> Candidate:
 
 
 def _placement(one: Candidate, asked: Inputs, given: Setting) -> Placement:
-    if one.protocol._witness_ids and not given.witnesses:
+    if one.protocol.witness_ids and not given.witnesses:
         raise BadInput(f"{one.label}: its witnesses have no site; give their regions as witness=")
     named = given.witnesses + given.replica_regions
     count = replica_count(

@@ -187,7 +187,7 @@ def _worst_hosts(one: Deployment, placement: Placement, count: int) -> Iterator[
             if looks not in seen:
                 seen.add(looks)
                 yield hosts
-    readers = sorted(one.protocol._read_replica_ids, key=placement.region_of)
+    readers = sorted(one.protocol.read_replica_ids, key=placement.region_of)
     for first in range(max(len(readers) - count, 0) + 1) if count and readers else ():
         yield {id: placement.region_of(id) for id in readers[first : first + count]}
 

@@ -102,7 +102,7 @@ def _relaxed(protocol: Protocol, replicas: int, given: Setting) -> Shape:
         for path in protocol.request_paths(shape.voters)
     )
     # In these cases, not every replica may succeed the leader for good.
-    if protocol.moves_leader or (protocol._witness_ids and not given.witnesses):
+    if protocol.moves_leader or (protocol.witness_ids and not given.witnesses):
         read = write = NEAREST
     if given.read_replicas:
         read = NEAREST

@@ -72,7 +72,7 @@ def write_deployment(
     check_directory(directory)
     config = Config.of(roles, len(best.regions), 0, len(setting.read_replicas))
     region_of = host_regions(protocol, config, best.regions + setting.read_replicas)
-    nodes, serving = server_hosts(config, roles), {*config.universe} - {*protocol._witness_ids}
+    nodes, serving = server_hosts(config, roles), {*config.universe} - {*protocol.witness_ids}
     check_gateway(setting)
     etcd = gateway_api(setting) == "etcd"
     api, port = ("etcd", ETCD_PORT) if etcd else ("redis", REDIS_PORT)
@@ -146,7 +146,7 @@ def _write_product(
     members = {
         node: Member(
             f"{node}.{_host_label(region)}.example", tuple(p + 10 * i for p in profile.ports),
-            node not in profile._read_replica_ids,
+            node not in profile.read_replica_ids,
         )
         for i, (node, region) in enumerate(regions.items())
     }  # fmt: skip

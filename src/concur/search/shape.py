@@ -51,7 +51,7 @@ def shape_of(protocol: Protocol, replicas: int) -> Shape:
     tiers = all_tiers(protocol, replicas)
     paths = protocol.request_paths(len(tiers[0].hosts))
     read, write = (replace(path, lower_bound=False) for path in paths)
-    is_stale = bool(protocol._read_replica_ids) and protocol.tags.consistency != "linearizable"
+    is_stale = bool(protocol.read_replica_ids) and protocol.tags.consistency != "linearizable"
     return Shape((read, write), tiers, protocol.tags.durable, is_stale)
 
 

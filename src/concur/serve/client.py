@@ -155,7 +155,7 @@ class AsyncClient:
         self.protocol = description.make_protocol(protocol)
         members = len(description.founders or self.replicas)
         if staleness_s is not None:
-            if not self.protocol._read_replica_ids:
+            if not self.protocol.read_replica_ids:
                 raise BadInput(f"staleness_s={staleness_s!r}: the cluster has no read_replicas")
             asking = self.protocol.clone().set_params(staleness_s=staleness_s)
             self.protocol = asking.validate(members)
@@ -291,7 +291,7 @@ class AsyncClient:
     @property
     def serving(self) -> tuple[str, ...]:
         """The replicas that are no witnesses."""
-        return tuple([name for name in self.replicas if name not in self.protocol._witness_ids])
+        return tuple([name for name in self.replicas if name not in self.protocol.witness_ids])
 
     @property
     def unreachable(self) -> tuple[str, ...]:

@@ -541,7 +541,7 @@ def _check_roles(config: NodeConfig, where: str) -> int:
     if config.parameters.keys().isdisjoint(ROLE_PARAMETERS):
         return 0
     protocol = config._protocol().validate(NODES_MAX) if config.join else config.make_protocol()
-    witnesses, readers = protocol._witness_ids, protocol._read_replica_ids
+    witnesses, readers = protocol.witness_ids, protocol.read_replica_ids
     if config.node in witnesses and (config.listen.redis or config.listen.etcd):
         raise BadInput(f"{where}: {config.node} is a witness, expected no Redis or etcd listener")
     for name in () if config.join else (*witnesses, *readers):
@@ -555,7 +555,7 @@ def _check_roles(config: NodeConfig, where: str) -> int:
 
 def check_founders(config: NodeConfig, where: str) -> None:
     """Raise BadInput if a new cluster would give a read replica a vote."""
-    for name in config.make_protocol()._read_replica_ids:
+    for name in config.make_protocol().read_replica_ids:
         if name in config.founders:
             raise BadInput(
                 f"{where}: the read replica {name} is among the voters; set members to the number "

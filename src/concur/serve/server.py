@@ -198,7 +198,7 @@ class Server:
     def _lay_out(self) -> None:
         """Derive the protocol's ids from the address book. Raises BadInput."""
         founders, replicas = self.directory.book.founders, replicas_among(self.nodes, self.protocol)
-        voters = tuple([r for r in replicas if r not in self.protocol._read_replica_ids])
+        voters = tuple([r for r in replicas if r not in self.protocol.read_replica_ids])
         if voters != founders and not self.protocol.tags.membership:
             raise Mismatch(
                 f"nodes {', '.join(voters)}, but the cluster has {', '.join(founders)}, and "
@@ -510,7 +510,7 @@ class Server:
         """The replicas that follow the log without voting, as far as this node knows."""
         names = getattr(getattr(self.replica, "configuration", None), "learners", None)
         if names is None:
-            return self.protocol._read_replica_ids
+            return self.protocol.read_replica_ids
         return tuple(name.partition("#")[0] for name in names)  # Raft appends an incarnation
 
     @property

@@ -582,9 +582,9 @@ class Simulation:
         """Return the number of spares in a run with `faults`. Raises BadInput if it is invalid."""
         protocol, spares = self.protocol.validate(self.replicas), self.spares
         if spares is None:
-            spares = len(protocol._read_replica_ids) + spares_for(faults, protocol.tags)
+            spares = len(protocol.read_replica_ids) + spares_for(faults, protocol.tags)
         whole("spares", spares, 0, REPLICAS_MAX)
-        protocol._check_spares(self.replicas, spares)
+        protocol.check_spares(self.replicas, spares)
         return spares
 
     def _world(

@@ -303,7 +303,7 @@ class _Draw:
             may_be_stale = case.machine == "kv" and "workload" not in self.fixed
             self._roles(_ms(unit_s) if may_be_stale else 0.0)
         spares = self.pick("spares", ())
-        return None if spares is None else spares + len(self.protocol._read_replica_ids)
+        return None if spares is None else spares + len(self.protocol.read_replica_ids)
 
     def _roles(self, staleness_s: float) -> None:
         """Give the protocol as many of witnesses, read replicas and local reads as it accepts."""
@@ -384,7 +384,7 @@ def _scaled(ratio: Any, base_s: float) -> Any:
 def _accepts(protocol: Protocol, replicas: int, values: dict[str, Any]) -> bool:
     try:
         protocol.clone().set_params(**values).validate(replicas)
-        protocol._check_spares(replicas, len(protocol._read_replica_ids))
+        protocol.check_spares(replicas, len(protocol.read_replica_ids))
     except BadInput:
         return False
     return True

@@ -249,8 +249,8 @@ class Cluster:
         self._folds = [p.initial() for p in self._properties]
         self._local: list[tuple[NodeSlot, effects.Event]] = []
         self._busy = False
-        if protocol._has_roles:
-            protocol._check_spares(replicas, spares)
+        if protocol.has_roles:
+            protocol.check_spares(replicas, spares)
         roles = self.protocol.roles()
         self.config = Config.of(roles, replicas, clients, spares)
         self.tiers = tiers_of(self.protocol, self.config)

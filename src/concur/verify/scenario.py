@@ -231,7 +231,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
 
     def _config(self, protocol: Protocol, roles: tuple[Role, ...]) -> Config:
         whole("spares", self.spares, 0, REPLICAS_MAX)
-        protocol._check_spares(self.replicas, self.spares)
+        protocol.check_spares(self.replicas, self.spares)
         return Config.of(roles, self.replicas, self.clients, self.spares)
 
     def _clocks(self, allowed: dict[str, int]) -> dict[str, Any]:

@@ -141,7 +141,7 @@ def up(
         instance = warm_start(from_search, **{name: instance.get_params()[name] for name in named})
     readers = _count_of_readers(read_replicas)
     _set_roles(instance, replicas, witness, readers)
-    instance.validate(replicas)._check_spares(replicas, len(instance._read_replica_ids))
+    instance.validate(replicas).check_spares(replicas, len(instance.read_replica_ids))
     whole("--port", port, 0, PORT_MAX)
     if machine is None:
         served = instance.serves or ("redis",)
@@ -150,7 +150,7 @@ def up(
     if port and machine not in ("redis", "coordination"):
         raise BadInput(f"--port {port}: the {machine} machine has no Redis port; omit --port")
     whole("--spares", spares, 0, REPLICAS_MAX - replicas)
-    spares += readers or len(instance._read_replica_ids)
+    spares += readers or len(instance.read_replica_ids)
     where = _placed(**vars(delays), replicas=replicas + spares)
     regions = where.place_replicas(replicas + spares) if where else ("",) * (replicas + spares)
     regions = tuple(map(where.region_of, regions)) if where else regions
@@ -298,7 +298,7 @@ async def _up(configs: "list[NodeConfig]", folder: Path, network: "Network | Non
         await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             starting.result()
-            first = next(c.listen for c in configs if c.node not in protocol._witness_ids)
+            first = next(c.listen for c in configs if c.node not in protocol.witness_ids)
             for config in configs:
                 listen = config.listen
                 redis = f"{_url(config, 'redis', listen.redis)}, " if listen.redis else ""

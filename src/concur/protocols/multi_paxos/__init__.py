@@ -202,7 +202,7 @@ class MultiPaxos(RoleProtocol, shared.PreVoteProtocol):
         Replicas that only vote are symmetric.
         """
         members = world.config.members
-        if self._has_roles or any(world.rings("transfer", member) for member in members):
+        if self.has_roles or any(world.rings("transfer", member) for member in members):
             return (world.config.role("client"),)
         apart = asymmetric_replicas(world)
         passive = (m for m in members if m not in apart and not world.rings("election", m))

@@ -11,7 +11,7 @@ from concur.protocols.multi_paxos.replica import Replica
 def audit(nodes: Mapping[str, Any], memory: Memory) -> Iterator[str]:
     """Chosen values survive any phase 1, and leaders have the promises and votes they count."""
     running = of_class(nodes, Replica).values()
-    replicas = [r for r in running if not r.recovering and r.id not in r.params._read_replica_ids]
+    replicas = [r for r in running if not r.recovering and r.id not in r.params.read_replica_ids]
     if not replicas:
         return
     first = max(replicas, key=lambda r: r.committed)

@@ -233,7 +233,7 @@ class Raft(RoleProtocol):
         clients = world.config.role("client")
         members = world.config.members
         if (
-            self._has_roles
+            self.has_roles
             or world.orders
             or any(world.rings("transfer", member) for member in members)
         ):
@@ -246,7 +246,7 @@ class Raft(RoleProtocol):
         heartbeat and for a newcomer's catch-up rounds; everything else uses timers.
         """
         return not issubclass(role.node, Replica) or (
-            self.pre_vote or self.check_quorum or world.orders or world.wipes or self._has_roles
+            self.pre_vote or self.check_quorum or world.orders or world.wipes or self.has_roles
         )
 
     def exercises(self) -> tuple[Exercise, ...]:

@@ -172,7 +172,7 @@ class VirtualLog(shared.HeartbeatProtocol):
             If the protocol cannot be a loglet, or its parameters are invalid for `members`.
         """
         loglet = self.chosen_loglet(specification).validate(members)
-        if loglet._has_roles:
+        if loglet.has_roles:
             raise BadInput(f"loglet: {NO_INNER_ROLES}")
         return loglet
 

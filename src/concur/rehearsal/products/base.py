@@ -87,7 +87,7 @@ class Product(ABC):
         self.protocol, self.delays, self.folder = protocol, delays, folder
         self.version = ""
         self.members = {
-            node: Member(HOST, tuple(free_ports(3)), node not in protocol._read_replica_ids)
+            node: Member(HOST, tuple(free_ports(3)), node not in protocol.read_replica_ids)
             for node in delays.regions
         }
         self.voters = sum(member.votes for member in self.members.values())

@@ -77,7 +77,7 @@ async def settle(
     """
     config, book, nodes = first.config, first.directory.book, first.directory.nodes
     voters = tuple(n for n in book.nodes if n in book.founders + book.named(State.JOINED))
-    voters = tuple(n for n in voters if n not in first.protocol._read_replica_ids)
+    voters = tuple(n for n in voters if n not in first.protocol.read_replica_ids)
     others = [at for name, at in nodes.items() if name != config.node]
     situation = Situation(
         replace(config, init=False), first.protocol, first.report(), Storage.INTACT

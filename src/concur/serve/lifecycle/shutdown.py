@@ -26,7 +26,7 @@ async def _transfer_leadership(server: Core) -> None:
     reaches = server.transport.reaches
     if server.leader != server.config.node or not server.handles(TransferLeadership):
         return
-    able = [name for name in server.members if name not in server.protocol._witness_ids]
+    able = [name for name in server.members if name not in server.protocol.witness_ids]
     if successor := next(filter(reaches, able), ""):
         done = server.hand_over(successor)
         while not done.done() and reaches(successor):  # it may be stopping too

@@ -76,7 +76,7 @@ def make(
     ports are chosen afresh. Unless the nodes are `nearby`, they get no local defaults.
     """
     members = len(universe(protocol, replicas).members)  # some protocols always have one
-    if spares > len(protocol._read_replica_ids) and not protocol.tags.membership:
+    if spares > len(protocol.read_replica_ids) and not protocol.tags.membership:
         raise BadInput(f"--spares {spares}: but {protocol.label} never changes its members")
     if port and machine != "redis":
         check_etcd(without_local_reads(protocol), machine_named(machine), f"--port {port}")
@@ -116,7 +116,7 @@ def make(
     for i, name in enumerate(names):
         folder = directory / name
         make_directories(folder)
-        has_gateway = i < replicas and name not in protocol._witness_ids
+        has_gateway = i < replicas and name not in protocol.witness_ids
         listing: dict[str, Any] = {
             "cluster": cluster,
             "node": name,
@@ -278,7 +278,7 @@ def move_ports(
         values = read_toml(path, str(path))
         listen = values.setdefault("listen", {})
         name = "redis" if config.machine == "redis" else "etcd"
-        serves = config.node not in config.make_protocol()._witness_ids
+        serves = config.node not in config.make_protocol().witness_ids
         if serves and is_numbered(config.node) and (listen.get(name) or (port and name == "etcd")):
             host = split_address(listen[name])[0] if listen.get(name) else "127.0.0.1"
             listen[name] = join_address(host, clients[int(config.node[1:]) - 1])

@@ -130,7 +130,7 @@ class Changes:
         if self._entry(name).state < State.LEAVING:
             if name not in server.topology.universe:
                 raise BadInput(f"node {name}: is not a replica, and cannot be removed")
-            if name in server.protocol._read_replica_ids:
+            if name in server.protocol.read_replica_ids:
                 raise DefiniteError(
                     f"{name} is a read replica; first take it out of read_replicas on every node"
                 )
@@ -274,7 +274,7 @@ class Changes:
         staying = [member for member in server.members if member not in gone]
         if not joining and not leaving and len(staying) == len(server.members):
             return
-        if readers := [name for name in joining if name in server.protocol._read_replica_ids]:
+        if readers := [name for name in joining if name in server.protocol.read_replica_ids]:
             self._advance(readers, State.JOINED)
             return
         voters = tuple(dict.fromkeys((*staying, *joining)))
@@ -286,7 +286,7 @@ class Changes:
             return
         if not self._most_are_up(voters):
             return
-        able = [name for name in staying if name not in server.protocol._witness_ids]
+        able = [name for name in staying if name not in server.protocol.witness_ids]
         successor = next(filter(self._is_up, able), "")
         if node in leaving and successor and server.handles(TransferLeadership):
             await server.hand_over(successor)

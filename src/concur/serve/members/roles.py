@@ -41,4 +41,4 @@ def role_status(server: Core) -> dict[str, Any]:
     """Return the keys of `/status` for a node that has one of the roles."""
     if server.replica_status().is_read_replica:
         return {"serves_as": "read replica", "staleness_s": staleness_of(server)}
-    return {"serves_as": "witness"} if server.config.node in server.protocol._witness_ids else {}
+    return {"serves_as": "witness"} if server.config.node in server.protocol.witness_ids else {}

@@ -282,7 +282,7 @@ class Admin:
             raise BadInput(f"to={to[:60]!r}, expected one of {', '.join(self._replicas)}")
         if not server.handles(TransferLeadership):
             raise Unsupported(f"{server.protocol.label} does not hand over leadership on request")
-        if to in (*server.protocol._witness_ids, *server.protocol._read_replica_ids):
+        if to in (*server.protocol.witness_ids, *server.protocol.read_replica_ids):
             raise BadInput(f"{to} is a witness or a read replica, and cannot lead")
         return await self._order(Order(leader=to), {"leader": to})
 
@@ -306,7 +306,7 @@ class Admin:
             raise Unsupported(f"{server.protocol.label} never changes its members")
         if learners and not server.protocol.tags.learners:
             raise Unsupported(f"{server.protocol.label} has no learners")
-        is_final = server.protocol._has_roles or server.protocol.tags.ordering == "none"
+        is_final = server.protocol.has_roles or server.protocol.tags.ordering == "none"
         if is_final and (why := server.protocol.objection_to(members)):
             raise BadInput(why)
         return await self._order(Order(members, learners), {"members": members})

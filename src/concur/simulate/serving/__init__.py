@@ -66,8 +66,8 @@ class Serving:
         """Rank the gateways for each client: the nearest member first, and equals in turn."""
         world, network = self.world, self.world.network
         index = {region: i for i, region in enumerate(network.regions)}
-        members = {*world.config.members, *world.protocol._read_replica_ids}
-        barred = world.protocol._witness_ids
+        members = {*world.config.members, *world.protocol.read_replica_ids}
+        barred = world.protocol.witness_ids
         gateways = [each for each in self._gateways.values() if each.host.name not in barred]
         connections: Counter[str] = Counter()
         for id in world.config.role("client"):
