@@ -5,7 +5,7 @@ for each rate and number of clients. `real` kills the leader of etcd on loopback
 relays and at 3 requests a second, and simulates each kill with the same leader. A killed server
 either goes silent or resets its connections.
 
-The figures depend on timeouts, not on the CPU. The default takes about seven minutes.
+The figures depend on timeouts, not on the CPU. Elections are random, so a median needs many seeds.
 """
 
 import asyncio
@@ -82,7 +82,7 @@ def real(network: Path, kills: int) -> None:
 def main() -> None:
     parser = Parser(__doc__)
     parser.names("only", ("simulated", "real"))
-    parser.number("--seeds", 19, "simulated losses for each protocol and load", 1)
+    parser.number("--seeds", 99, "simulated losses for each protocol and load", 1)
     parser.number("--kills", 10, "kills of etcd's leader, for each kind of failure", 1)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
