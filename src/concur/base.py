@@ -724,7 +724,10 @@ class Protocol(_Described):
         for name, declared in type(self).parameters.items():
             value = getattr(self, name)
             if not declared.accepts(value):
-                raise BadInput(f"{self.label}.{name}: {value!r}, expected {declared.describe()}")
+                expected = declared.describe()
+                if type(value) in (int, float) and declared.accepts((value, 2 * value)):
+                    expected += f", as in {name}=[{value:g},{2 * value:g}] (a tuple in Python)"
+                raise BadInput(f"{self.label}.{name}: {value!r}, expected {expected}")
             if isinstance(value, Protocol):
                 value.validate(replicas)
                 if value.has_roles:
