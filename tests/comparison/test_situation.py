@@ -89,8 +89,8 @@ def test_numbers_that_cannot_be_followed_are_refused(keywords, message):
 def test_counts_are_refused_where_something_else_decides_them():
     with pytest.raises(BadInput, match="counts by region give 3"):
         compare("raft:replicas=5", HERE, replica_regions={"tokyo": 3})
-    with pytest.raises(BadInput, match="a search chooses the number"):
-        ProtocolSearch("raft").fit(HERE, replica_regions={"tokyo": 3})
+    with pytest.raises(BadInput, match="counts by region give 3"):
+        ProtocolSearch("raft:replicas=5").fit(HERE, replica_regions={"tokyo": 3})
 
 
 def test_the_second_argument_must_be_a_situation():

@@ -58,13 +58,14 @@ def compare(
         "Number of replicas. Default: 5, or more if more are listed."
     ),
     replica_regions: str | None = PLACEMENT.option(
-        "Where replicas go, round robin. Default: the leader's region and the others, "
-        "nearest first; spread out if that serves the protocol better.",
+        "Where replicas go, round robin, or exact counts as in paris=2,london=1. Default: the "
+        "leader's region and the others, nearest first; spread out if that serves the protocol "
+        "better.",
         "A,B,...",
     ),
     seconds: float | None = RUN.option(
         "Simulated seconds of load. Default: all of a trace; otherwise 30, or 5 if "
-        "messages take under a millisecond."
+        "messages take under a millisecond, or longer to cover a .json schedule."
     ),
     consistency: str = RUN.option(
         "The weakest acceptable consistency model, such as eventual. Weaker protocols "

@@ -132,7 +132,8 @@ class Conditions(Simulated):
         "The leader's region. Default: the best one for the clients.", "REGION"
     )
     client_regions: str | None = PLACEMENT.option(
-        "Where clients go, round robin. Default: a trace's region column, or all regions.",
+        "Where clients go, round robin, or by weight as in paris=80,london=20. "
+        "Default: a trace's region column, or all regions.",
         "A,B,...",
     )
     witness: list[str] | None = PLACEMENT.option(

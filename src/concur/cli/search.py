@@ -84,7 +84,9 @@ class Goal(Options):
 
 class SearchConditions(Conditions):
     replica_regions: str | None = PLACEMENT.option(
-        "The regions that may hold replicas. Default: all.", "A,B,..."
+        "The regions that may hold replicas. Counts, as in paris=2,london=1, fix the placement. "
+        "Default: all.",
+        "A,B,...",
     )
     seconds: float | None = RUN.option(
         "Simulated seconds of a full run. Default: enough for 10,000 commands; with faults or "

@@ -58,6 +58,7 @@ def compare(
     network: "str | os.PathLike[str] | Network | Frame | None" = None,
     workload: "str | os.PathLike[str] | Workload | Frame | None" = None,
     faults: "str | os.PathLike[str] | Schedule | None" = None,
+    survive: int | str | None = None,
     replicas: int | None = None,
     clients: int | Mapping[str, int] | None = None,
     seconds: float | None = None,
@@ -99,7 +100,7 @@ def compare(
         guarantees `consistency`.
     situation : Situation, optional
         The network, clients, load, disks, prices and failures. `Situation` documents the
-        keywords from `network` to `faults`, each of which replaces its field of that name.
+        keywords from `network` to `survive`, each of which replaces its field of that name.
     network : str, path or Network, default "lan"
         A preset such as "wan-5", or a table of round-trip times.
     workload : str, path or Workload, optional
@@ -122,12 +123,14 @@ def compare(
         A price list, or "example". Rows then have `cost_per_month` and a `bill`.
     faults : str, path or Schedule, default "none"
         "all", kinds such as "leader-crash", or a JSON schedule.
+    survive : int, "region" or "zone", optional
+        The loss to survive, which sets the default of `lose`.
     replicas : int, optional
         The number of replicas of each protocol that does not name its own. Default: 5, or one
         for each of `replica_regions` if it lists more.
     seconds : float, optional
         The length of the load in simulated seconds. Default: all of a trace; otherwise 30, or 5
-        if messages take under a millisecond.
+        if messages take under a millisecond, or longer to cover faults with fixed times.
     warmup_s : float, optional
         Seconds at the start of the load that metrics leave out. Default: 0 for a trace, otherwise
         a tenth of the load and at most 2.

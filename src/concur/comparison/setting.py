@@ -14,6 +14,7 @@ from concur._internal.notebook import Frame, plain, plain_arguments
 from concur.comparison.region_lists import by_count, by_weight, names_of
 from concur.comparison.situation import Inputs, Layout, Places, Situation, Timing, inputs
 from concur.errors import BadInput, InputWarning, between, whole
+from concur.faults.extent import fixed_end_s
 from concur.machines import Machine, machine
 from concur.sessions import IN_FLIGHT_MAX
 from concur.simulate import networks
@@ -30,6 +31,8 @@ WORKLOAD = "ycsb-a"
 FAR_S, NEAR_S = 30.0, 5.0
 FAR_NS = 1_000_000
 """From this mean delay on, a run lasts `FAR_S` instead of `NEAR_S`, to see enough commands."""
+RECOVERY_S = 5.0
+"""A load that is extended to cover a schedule goes on for this long after its faults."""
 
 SEEDS_MAX = 1_000_000
 CLIENTS_ADDED_MAX = 4000
@@ -178,7 +181,19 @@ def _resolve(asked: Inputs) -> Setting:
         clients_given=situation.clients is not None,
         prices=None if situation.prices is None else read_prices(situation.prices, where),
     )
+    if timing.seconds is None and not isinstance(load, Recorded):
+        given = _covering(given, fixed_end_s(asked.faults))
     return _with_servers(given, layout)
+
+
+def _covering(given: Setting, end_s: float) -> Setting:
+    """Extend the load past faults that end at `end_s`. A longer warm-up could hide the first."""
+    if not end_s > given.seconds:
+        return given
+    seconds = float(math.ceil(min(end_s + RECOVERY_S, SECONDS_MAX)))
+    if seconds > 2 * FAR_S:
+        _note(f"each run lasts {seconds:,.0f} s to cover the faults; --seconds sets another length")
+    return msgspec.structs.replace(given, seconds=seconds)
 
 
 def _with_client_total(situation: Situation) -> Situation:
@@ -267,12 +282,11 @@ def _with_servers(given: Setting, layout: Layout) -> Setting:
 
 def replica_count(layout: Layout, placed: int) -> int:
     """Return the number of voters, of which `layout` has `placed` some. Raises BadInput."""
-    is_exact = isinstance(layout.replica_regions, Mapping) and bool(layout.replica_regions)
     count = layout.replicas
     if count is None:
-        count = placed if is_exact else max(REPLICAS, placed)
+        count = placed if layout.is_exact else max(REPLICAS, placed)
     whole("replicas", count, 1, REPLICAS_MAX)
-    if is_exact and count != placed:
+    if layout.is_exact and count != placed:
         raise BadInput(f"replicas: {count}, but the counts by region give {placed}; omit replicas")
     return count
 

@@ -2,6 +2,7 @@
 
 import dataclasses
 import os
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, Self
 
@@ -15,6 +16,7 @@ from concur.workloads import Workload
 
 Places = str | Sequence[str] | Mapping[str, float]
 """Regions or zones: a list, the same with commas, or a number for each."""
+_NUMBERED = re.compile(r"\s*(.+?)\s*=\s*(-?[0-9]{0,18}\.?[0-9]{1,18})\s*")
 
 SURVIVE_MAX = 499
 
@@ -121,6 +123,11 @@ class Layout(NamedTuple):
     witness: Places | None = None
     read_replicas: Places | None = None
 
+    @property
+    def is_exact(self) -> bool:
+        """Whether `replica_regions` gives the number of replicas in each region."""
+        return isinstance(self.replica_regions, Mapping) and bool(self.replica_regions)
+
 
 class Timing(NamedTuple):
     """How long a run and its check may take. `compare` documents the fields."""
@@ -161,4 +168,21 @@ def inputs(situation: Situation | None = None, **keywords: Any) -> Inputs:
     given = {name: plain(value) for name, value in keywords.items() if value is not None}
     layout = Layout(**{name: given.pop(name) for name in Layout._fields if name in given})
     timing = Timing(**{name: given.pop(name) for name in Timing._fields if name in given})
-    return Inputs((situation or Situation()).replace(**given), layout, timing)
+    layout = layout._replace(replica_regions=_with_numbers("replica", layout.replica_regions))
+    situation = (situation or Situation()).replace(**given)
+    situation = situation.replace(client_regions=_with_numbers("client", situation.client_regions))
+    return Inputs(situation, layout, timing)
+
+
+def _with_numbers(what: str, places: Places | None) -> Places | None:
+    """Return text such as "paris=2,london=1" as a dict, and anything else as it is."""
+    parts = places.split(",") if isinstance(places, str) else []
+    numbers = {match[1]: match[2] for match in map(_NUMBERED.fullmatch, parts) if match}
+    if not numbers:
+        return places
+    if len(numbers) < len(parts):
+        raise BadInput(
+            f"{what} regions: {places!r:.60}, expected each name once and with a number, "
+            "as in paris=2,london=1"
+        )
+    return {name: float(text) if "." in text else int(text) for name, text in numbers.items()}

@@ -73,6 +73,19 @@ def worst_failure(row: Row) -> tuple[Loss | None, list[float]]:
     return worst, worst.outages_s()
 
 
+def _affected(row: Row, loss: Loss | None) -> str:
+    """Return a clause that names the clients without service, unless all regions were."""
+    runs = loss.trials if loss else row.runs
+    outages = [each for run in runs for each in run.unavailable_s_by_region.items()]
+    down = {region for region, kinds in outages if any(kinds.values())}
+    if not down or down == {region for region, _ in outages}:
+        return ""
+    text = f", but only for clients in {listed(sorted(down))}"
+    if row.product and loss:
+        text += ", whose deadline (deadline_s) sets how long they wait for a silent server"
+    return text
+
+
 def failure_sentence(row: Row, option: str) -> str:
     """Return `failure` as a short sentence, without the spread."""
     loss, outages_s = worst_failure(row)
@@ -90,7 +103,7 @@ def failure_sentence(row: Row, option: str) -> str:
     usual, most = figure(statistics.median(outages_s)), figure(max(outages_s))
     trials = counted(len(outages_s), "trial")
     longest = trials if usual == most else f"up to {most} s in {trials}"
-    return f"{when}, it is down for about {usual} s ({longest})."
+    return f"{when}, it is down for about {usual} s ({longest}){_affected(row, loss)}."
 
 
 def failure(row: Row, option: str) -> str:
@@ -100,7 +113,7 @@ def failure(row: Row, option: str) -> str:
         text = f"losing {loss.region}, {loss.status}"
     elif any(outages_s):
         text = f"losing {loss.region}" if loss else "under the faults"
-        text += f", down {outage(outages_s)}"
+        text += f", down {outage(outages_s)}{_affected(row, loss)}"
     elif runs := [run for run in row.all_runs if run.phases or run.lost]:
         text = f"no outage of {figure(shortest_outage_s(runs))} s or more"
         text += f" ({counted(len(runs), 'trial')})"

@@ -37,6 +37,8 @@ def changed_defaults(one: Deployment, given: Setting) -> tuple[Change, ...]:
             reasons[name] = "to fit the election timeout"
         elif one.shortened_for and change.value_s < change.default_s:
             reasons[name] = one.shortened_for
+        elif name == ELECTION and one.lengthened:
+            reasons[name] = "as a shorter one misses the requirements when the faults stall servers"
         elif name == ELECTION and one.rejected_timeout_s and change.value_s > change.default_s:
             reasons[name] = f"as pauses caused an election at {one.rejected_timeout_s:g} s"
         else:

@@ -175,6 +175,7 @@ class ProtocolSearch:
         network: "str | os.PathLike[str] | Network | Frame | None" = None,
         workload: "str | os.PathLike[str] | Workload | Frame | None" = None,
         faults: "str | os.PathLike[str] | Schedule | None" = None,
+        survive: int | str | None = None,
         replicas: int | Sequence[int] | None = None,
         clients: int | Mapping[str, int] | None = None,
         seconds: float | None = None,
@@ -182,7 +183,7 @@ class ProtocolSearch:
         machine: "str | Machine[Any, Any] | None" = None,
         spares: int | None = None,
         leader: str | None = None,
-        replica_regions: str | Sequence[str] | None = None,
+        replica_regions: Places | None = None,
         client_regions: Places | None = None,
         costs: "str | os.PathLike[str] | Costs | None" = None,
         disk_sync_ms: float | None = None,
@@ -205,6 +206,8 @@ class ProtocolSearch:
             As for `compare`.
         costs, disk_sync_ms, cpu_budget, gateway, witness, read_replicas, prices, check_s_max
             As for `compare`.
+        survive : int, "region" or "zone", optional
+            The loss to survive, if the constructor does not give it.
         replicas : int or list of int, optional
             The replica counts to try, if the constructor does not give them.
         seconds : float, optional
@@ -212,8 +215,9 @@ class ProtocolSearch:
             20 round trips take, and at most that of `compare`.
         leader : str, optional
             The region of the leader. Default: the search chooses.
-        replica_regions : str or list of str, optional
-            The regions that may hold replicas. Default: all.
+        replica_regions : str, list of str or dict, optional
+            The regions that may hold replicas. Default: all. Counts, as in
+            `{"virginia": 2, "tokyo": 1}`, fix the placement.
         progress : callable, optional
             Called as `progress(stage, done, total, best)` after each run, with the best `Trial` so
             far or None.
@@ -231,6 +235,11 @@ class ProtocolSearch:
         keywords = {k: v for k, v in locals().items() if k not in _NO_INPUTS}
         self.set_params(**plain(self.get_params()))
         if not isinstance(self.survive, _Unset):
+            if survive not in (None, self.survive):
+                raise BadInput(
+                    f"survive: {survive} in fit but {self.survive} in ProtocolSearch, "
+                    "expected only one of them"
+                )
             keywords["survive"] = self.survive
         asked = inputs(**keywords)
         priced = bool(asked.situation.prices)
@@ -275,6 +284,8 @@ class ProtocolSearch:
                 f"replicas: {replicas} in fit but {self.replicas} in ProtocolSearch, "
                 f"expected only one of them"
             )
+        if asked.layout.is_exact and replicas is None and self.replicas is None:
+            counts = ()  # the plan takes it from the placement
         placements = self.placements
         if placements is None:
             by_budget = int((self.budget_s or 0) / BUDGET_S_PER_PLACEMENT)

@@ -2,7 +2,7 @@
 
 1. The best candidates become finalists one at a time. One whose leader is replaced by mere noise
    gives way to one with a longer timeout, and one that clearly fails after a loss drops out.
-   A product first gets to try shorter timeouts (`concur.search.timeouts`).
+   A product first gets to try other timeouts (`concur.search.timeouts`).
 2. The finalists run in full on fresh seeds.
 3. The best of them is confirmed (`concur.search.evidence`), and the next only if that fails.
 """
@@ -19,7 +19,7 @@ from concur.search.objective import DOWNTIMES
 from concur.search.results import SURVIVE, Effort, Trial, ranking
 from concur.search.space import Deployment
 from concur.search.strategies import FINALISTS, Screening
-from concur.search.timeouts import may_shorten, shorten
+from concur.search.timeouts import adjust_timeouts, may_shorten
 from concur.search_hints import two_digits
 
 DOUBTFUL_MAX = 3
@@ -76,10 +76,10 @@ def confirm(screening: Screening, resume: Callable[[Screening], None] | None = N
             for index in tested_with_noise(screening, [trial]):
                 tried.add(index)
                 _admit(screening, index, trial.effort, fresh)
-                _shorten_as_needed(screening, index)
+                _adjust_as_needed(screening, index)
         elif finalists and not evaluator.trials[index := ranking(finalists)[0].index].confirmed:
             Evidence(evaluator, index).confirm(fresh)
-            _shorten_as_needed(screening, index)
+            _adjust_as_needed(screening, index)
         else:
             return
 
@@ -100,10 +100,10 @@ def _admit(screening: Screening, index: int, screened: Effort, fresh: Effort) ->
         evaluator.evaluate([index], fresh, "finalists")
 
 
-def _shorten_as_needed(screening: Screening, index: int) -> None:
-    """Admit a product again with shorter timeouts, for as long as it needs them."""
+def _adjust_as_needed(screening: Screening, index: int) -> None:
+    """Admit a product again with other timeouts, for as long as it needs them."""
     full = screening.full
-    while shorten(screening.evaluator, index, full.seeds[0]):
+    while adjust_timeouts(screening.evaluator, index, full.seeds[0]):
         _admit(screening, index, Effort(full.seconds, full.seeds[:1]), screening.fresh)
 
 
@@ -117,7 +117,7 @@ def _rank_by_outage(screening: Screening) -> dict[int, int]:
     for index, trial in tested_with_noise(
         screening, ranked[: max(PROBED_MAX, len(firsts))]
     ).items():
-        shorten(evaluator, index, screening.full.seeds[0])
+        adjust_timeouts(evaluator, index, screening.full.seeds[0])
         evaluator.evaluate([index], trial.effort, "losses")
         probed.append(Evidence(evaluator, index).probe(trial.effort))
     probed.sort(key=lambda trial: (trial.shortfall, trial.disturbed, trial.loss))

@@ -4,6 +4,7 @@ import os
 import re
 import textwrap
 import unicodedata
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -54,18 +55,32 @@ def write_node_files(found: SearchResult, directory: Path) -> list[Path]:
     """Write one file for each server of the recommendation, and return them. Raises BadInput."""
     if found.best is None:
         raise BadInput("there is no recommendation, so no configuration can be written")
-    return write_deployment(found.best.deployment, found.setting, directory, found.gateway)
+    best, caveats = found.best.deployment, _caveats(found)
+    return write_deployment(best, found.setting, directory, found.gateway, caveats)
+
+
+def _caveats(found: SearchResult) -> list[str]:
+    """Return warnings about what the search has not confirmed."""
+    if found.provisional:
+        return ["Warning: this answer is provisional and not confirmed. Search without --quick."]
+    if not found.complete:
+        return ["Warning: this answer is not confirmed, as the search ended early."]
+    return [f"Warning: {name} is {text}." for name, text in found.verdicts.items() if text != "met"]
 
 
 def write_deployment(
-    best: Deployment, setting: Setting, directory: Path, behind: Trial | None = None
+    best: Deployment,
+    setting: Setting,
+    directory: Path,
+    behind: Trial | None = None,
+    caveats: Sequence[str] = (),
 ) -> list[Path]:
     """Write the files that run `best` in `setting`. Raises BadInput.
 
-    `behind` is its measurement through the gateway, for the header.
+    `behind` is its measurement through the gateway. It and the `caveats` are for the header.
     """
     protocol, roles = best.protocol, best.protocol.roles()
-    remarks = _remarks(best, setting)
+    remarks = _remarks(best, setting, caveats)
     if isinstance(protocol, Profile):
         return _write_product(protocol, server_regions(best, setting), directory, remarks)
     runs_on_tcp(protocol)
@@ -124,10 +139,10 @@ def write_deployment(
     return [directory / f"{node}.toml" for node in nodes]
 
 
-def _remarks(best: Deployment, setting: Setting) -> list[str]:
-    """Return the lines of a header that explain the changed defaults."""
+def _remarks(best: Deployment, setting: Setting, caveats: Sequence[str]) -> list[str]:
+    """Return the lines of a header with the `caveats` and the changed defaults."""
     protocol = best.protocol
-    texts = changed_sentences(best, setting)
+    texts = [*caveats, *changed_sentences(best, setting)]
     if not protocol.tags.durable:
         texts.append(f"Warning: {protocol.label} keeps data only in memory.")
     return [line for text in texts for line in ("", *textwrap.wrap(text, 98))]

@@ -1,16 +1,17 @@
 """Plan a search: check its inputs, list its candidates, and choose the length of its runs."""
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Sequence
 
 import msgspec
 
 from concur.comparison.candidates import Named
 from concur.comparison.faults import withheld
 from concur.comparison.placement import requests_by_region
-from concur.comparison.setting import Setting, setting_and_notes
+from concur.comparison.region_lists import names_of
+from concur.comparison.setting import Setting, replica_count, setting_and_notes
 from concur.comparison.situation import Inputs
-from concur.errors import BadInput
 from concur.faults.schedule import Schedule
 from concur.search.gateway import check_gateway
 from concur.search.objective import DOWNTIMES, Objective
@@ -80,6 +81,8 @@ def planned(
         homes = +requests_by_region(given, given.client_groups())
         metrics += tuple(f"latency_ms_mean@{home}" for home in homes)
     limits = msgspec.structs.replace(limits, metrics=metrics, bounds=goal.requirements)
+    if asked.layout.is_exact:
+        limits = _with_fixed_placement(limits, asked, given)
     candidates, skipped = deployments(protocols, given, limits)
     is_timed = asked.timing.seconds is not None or asked.timing.warmup_s is not None
     if not (is_timed or asked.has_faults or isinstance(given.workload, Recorded)):
@@ -108,16 +111,31 @@ def planned(
 
 
 def _checked_setting(asked: Inputs) -> tuple[Setting, list[str]]:
-    if isinstance(asked.layout.replica_regions, Mapping):
-        raise BadInput(
-            "replica_regions: a search chooses the number in each region, expected a list of the "
-            "allowed regions; compare and estimate take counts"
-        )
     given, notes = setting_and_notes(asked)
     if asked.situation.gateway:
         check_gateway(given)
     given.check_prices()
-    return given, notes
+    return given, notes + _note_repeated_regions(asked)
+
+
+def _with_fixed_placement(limits: Limits, asked: Inputs, given: Setting) -> Limits:
+    """Return the limits for counts by region. Raises BadInput for another number of replicas."""
+    for count in limits.replicas:
+        replica_count(asked.layout._replace(replicas=count), given.replicas)
+    names = given.replica_regions
+    sites = given.network.spread(names, len(names), given.witnesses)
+    return msgspec.structs.replace(limits, replicas=(given.replicas,), fixed_sites=sites)
+
+
+def _note_repeated_regions(asked: Inputs) -> list[str]:
+    counts = Counter(names_of(asked.layout.replica_regions))
+    if counts.total() == len(counts):
+        return []
+    exact = ",".join(f"{name}={count}" for name, count in counts.items())
+    return [
+        "A list only names the regions that may hold replicas, so a repeated name has no effect. "
+        f"To fix the placement, give counts: --replica-regions {exact}."
+    ]
 
 
 def _note_close_regions(given: Setting) -> list[str]:
@@ -162,6 +180,11 @@ def _notes(
     notes = []
     if goal.metric in DOWNTIMES and not faults:
         notes.append("Without faults nothing is ever unavailable; add --survive 1 or --faults.")
+    if goal.function:
+        notes.append(
+            "The objective's function sees no losses, so its row has downtime only from faults. "
+            "For the outage after a loss, use minimize='unavailable_s' or a bound on it."
+        )
     if given.spares:
         notes.append("Spares take part in the runs, but are not in the recommendation.")
     leaderless = {one.protocol.label for one in candidates if not one.protocol.tags.leader}

@@ -16,7 +16,7 @@ from concur.search.finalists import tested_with_noise
 from concur.search.results import Effort, Trial, ranking
 from concur.search.space import Deployment
 from concur.search.strategies import Screening
-from concur.search.timeouts import shorten
+from concur.search.timeouts import adjust_timeouts
 
 BATCH = 2
 SHORT_RUNS = 4
@@ -35,7 +35,7 @@ def provisional(screening: Screening) -> Trial | None:
     for screened in valid[:ATTEMPTS]:
         for index in tested_with_noise(screening, [screened]):
             trial = _measure(evaluator, index, fresh)
-            while shorten(evaluator, index, screening.full.seeds[0]):
+            while adjust_timeouts(evaluator, index, screening.full.seeds[0]):
                 trial = _measure(evaluator, index, fresh)
             if trial.acceptable:
                 return trial

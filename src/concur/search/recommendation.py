@@ -73,16 +73,29 @@ def answer(found: SearchResult, best: Trial) -> str:
     goal = found.objective
     value = f"its {in_words(goal.metric)} is {shown(goal.metric, goal.value(best.row))}"
     failure = plain.failure_sentence(best.row, "--survive")
-    if (verdict := found.verdicts.get(SURVIVE, "met")) != "met":
+    if (verdict := found.verdicts.get(SURVIVE, "met")) != "met" and not _has_one_trial(found, best):
         failure = f"Its recovery from a loss is {verdict}."
-    return f"{verb(found)} {name(best)}; {value}. {failure}"
+    return f"{verb(found)} {name(best)}; {value}{_worst_leader(best)}. {failure}"
+
+
+def _has_one_trial(found: SearchResult, best: Trial) -> bool:
+    """Return whether a quick search has an outage to show, although it confirms none."""
+    return found.provisional and bool(best.row.losses)
+
+
+def _worst_leader(best: Trial) -> str:
+    """Return a clause on the leader that a product's figures assume, or ""."""
+    regions = best.deployment.regions
+    if not best.row.product or len(set(regions)) == 1:
+        return ""
+    return f", with the leader in {regions[0]}, its worst place by estimate"
 
 
 def opening(found: SearchResult, best: Trial) -> list[str]:
     """Return five lines: what to run where, latency, the worst failure, headroom, assumptions."""
     unsure = {name for name, verdict in found.verdicts.items() if verdict != "met"}
     failure, assumed = plain.failure(best.row, "--survive"), []
-    if SURVIVE in unsure:
+    if SURVIVE in unsure and not _has_one_trial(found, best):
         failure = f"Worst failure: {found.verdicts[SURVIVE]}."
     if found.provisional and not best.row.product:
         room = "Headroom: not measured in a quick search."
@@ -97,8 +110,9 @@ def opening(found: SearchResult, best: Trial) -> list[str]:
         assumed.append("for headroom, the server's measured costs")
     if best.deployment.protocol.get_params().get("reads") == "lease":
         assumed.append("bounded clock drift")
+    latency = f"{plain.latency(best.row).removesuffix('.')}{_worst_leader(best)}."
     return [
-        f"{verb(found)} {name(best)}.", plain.latency(best.row), failure, room,
+        f"{verb(found)} {name(best)}.", latency, failure, room,
         plain.assumed(found.setting, *assumed), *cost_line(best.row, found.setting.prices),
         *plain.memory_only([best.row]),
     ]  # fmt: skip

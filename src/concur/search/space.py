@@ -21,8 +21,9 @@ from concur.protocols import all_protocols, profiles
 from concur.search.arithmetic import Arithmetic
 from concur.search.grids import Grid, checked_grids, own_grids
 from concur.search.objective import Requirement
+from concur.search.placements import Placements
 from concur.search.scores import Goal, Score, Scorer, best_first
-from concur.search.shape import Shape, shape_of
+from concur.search.shape import Shape, led_by, shape_of
 from concur.search.shortlist import shortlist
 from concur.search.survival import Regions, all_tiers, excess, survived
 from concur.search_hints import SearchContext, SearchSpace
@@ -52,6 +53,8 @@ class Deployment(msgspec.Struct, frozen=True):
     """The largest share by which the estimate misses a bound, also after a loss; 0 if none."""
     shortened_for: str = ""
     """Why the search shortened a product's timeouts."""
+    lengthened: bool = False
+    """Whether the search lengthened a product's election timeout to outlast the faults' stalls."""
 
     @property
     def family(self) -> str:
@@ -81,6 +84,8 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     metrics: tuple[str, ...]
     faults: bool
     bounds: tuple[Requirement, ...] = ()
+    fixed_sites: Regions = ()
+    """The site of each replica but the witnesses, if the user has fixed the placement."""
 
 
 class _Wanted(NamedTuple):
@@ -254,7 +259,7 @@ class _Space:
 
     def leader_of(self, one: Candidate) -> str | None:
         """Return where a candidate's leader must be. Raises BadInput if no replica may be there."""
-        network, sites = self.given.network, self.given.replica_sites()
+        network, sites = self.given.network, self.limits.fixed_sites or self.given.replica_sites()
         leader = self.given.leader if one.leader is None else network.region(one.leader)
         if leader is not None and not network.count_in(leader, sites):
             raise BadInput(f"leader region {leader}: expected one of {', '.join(sites)}")
@@ -287,9 +292,12 @@ class _Space:
             self._arithmetic[leader] = Arithmetic(msgspec.structs.replace(given, leader=leader))
         arithmetic = self._arithmetic[leader]
         scorer, *others = (Scorer(arithmetic, shape, goal) for goal in _goals(limits))
-        found = shortlist(scorer, limits.placements)
-        for other in others:
-            found += shortlist(other, 1)[:1]
+        if limits.fixed_sites:
+            found = _under_each_leader(scorer, limits.fixed_sites)
+        else:
+            found = shortlist(scorer, limits.placements)
+            for other in others:
+                found += shortlist(other, 1)[:1]
         for replicas in dict.fromkeys(found):
             latency = scorer.latency(replicas)
             yield _Placed(
@@ -302,6 +310,10 @@ class _Space:
     def _why_none_survives(self, shape: Shape) -> str:
         given, survive = self.given, self.limits.survive
         lost = f"a {survive}" if isinstance(survive, str) else f"{survive} of its machines"
+        if self.limits.fixed_sites and shape.voters != given.replicas:
+            return f"the counts by region give {given.replicas} replicas, and it has {shape.voters}"
+        if self.limits.fixed_sites:
+            return f"the given placement does not survive the loss of {lost}; see --survive"
         problem = f"no placement of {shape.voters} replicas survives the loss of {lost}"
         places = {*given.replica_sites(), *given.witnesses}
         if survive == "region":
@@ -346,6 +358,19 @@ class _Space:
         if model and (why := too_weak(protocol, model)):
             raise BadInput(f"{why}; see --consistency")
         return protocol
+
+
+def _under_each_leader(scorer: Scorer, sites: Regions) -> list[Regions]:
+    """Return a fixed placement with each allowed leader, if it fits and survives its losses."""
+    given, shape = scorer.given, scorer.shape
+    if shape.voters != given.replicas:
+        return []
+    homes = [site for site in sites if site in given.network.sites_of(given.leader or site)]
+    if shape.leader_drifts or all(path.via in ("nearest", "client") for path in shape.paths):
+        homes = homes[:1]
+    placements = Placements(scorer)
+    found = [placements.as_deployed(led_by(home, sites)) for home in homes]
+    return [one for one in found if not scorer.excess(one)]
 
 
 def _goals(limits: Limits) -> list[Goal]:

@@ -1,11 +1,12 @@
 """Run a planned search in three stages: an estimate, a provisional answer, and a confirmed one."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 from msgspec.structs import replace
 
 from concur.backends import Workers
+from concur.faults.extent import fixed_end_s
 from concur.search.announcements import estimate_line, provisional_line
 from concur.search.evaluator import Evaluator
 from concur.search.evidence import commands_max
@@ -19,6 +20,8 @@ from concur.search.reproduction import compare_command
 from concur.search.results import Effort, SearchResult, SearchStopped, Trial, ranking
 from concur.search.store import RunStore
 from concur.search.strategies import Screening, ordered
+from concur.search.timeouts import has_stalls
+from concur.workloads import Recorded
 
 SCREENING_SHARE = 0.7
 """The part of a time budget after which screening ends, so that finalists can be confirmed."""
@@ -114,19 +117,51 @@ class Stages:
             best = min(self._trials_so_far(), key=lambda trial: trial.order, default=None)
             self.progress(stage, done, total, best if best and best.acceptable else None)
 
+    def _cut_faults(self, trial: Trial) -> str:
+        """Return how the load of a trial ended too early for the faults, or ""."""
+        given, end_s = self.plan.given, fixed_end_s(self.plan.asked.faults)
+        load_s, remedy = given.seconds, "raise or omit --seconds"
+        if isinstance(given.workload, Recorded):
+            remedy = "replay a longer trace, or give a schedule with earlier faults"
+            if not given.workload.open_loop and trial.effort.final:  # only a run shows its length
+                run = min(trial.row.runs, key=lambda run: run.seconds)
+                faults = self.evaluator.task(trial.index, given, run.seed, False).schedule.faults
+                load_s, end_s = run.seconds, max([end_s, *(fault.at_s for fault in faults)])
+        if end_s <= load_s:
+            return ""
+        return f"the load ends at {load_s:.4g} s, and the faults need {end_s:.4g} s; {remedy}"
+
+    def _with_doubt(self, trial: Trial) -> Trial:
+        """Return the trial with no bound confirmed if its load cut faults off."""
+        if trial.doubts is None or not (why := self._cut_faults(trial)):
+            return trial
+        bounds = map(str, self.plan.goal.requirements)
+        return replace(trial, doubts=trial.doubts | dict.fromkeys(bounds, why))
+
+    def _notes_on_faults(self, first: Trial) -> Iterator[str]:
+        if why := self._cut_faults(first):
+            yield f"Warning: faults were cut off, as {why}."
+        elects = "election_timeout_s" in first.deployment.protocol.get_params()
+        if first.misses and elects and has_stalls(self.evaluator, first):
+            yield (
+                "The faults stall servers. A timeout that outlasts a stall avoids an election, but "
+                "slows failover. To try one: -p 'election_timeout_s=[5,10]'."
+            )
+
     def _result(self, complete: bool) -> SearchResult:
         plan, evaluator = self.plan, self.evaluator
+        trials = tuple(map(self._with_doubt, ranking(self._trials_so_far())))
         found = SearchResult(
             objective=plan.goal,
             setting=plan.given,
             faults=plan.asked.faults_label,
             survive=plan.limits.survive,
             strategy=plan.method.strategy,
-            trials=ranking(self._trials_so_far()),
+            trials=trials,
             candidates=len(plan.candidates),
             complete=complete,
             skipped=plan.skipped,
-            notes=plan.notes,
+            notes=(*plan.notes, *self._notes_on_faults(trials[0])) if trials else plan.notes,
             runs=evaluator.tally.runs,
             reused=evaluator.tally.reused,
             simulated_s=evaluator.tally.simulated_s,

@@ -1,15 +1,20 @@
-"""Shorten a product's timeouts, one step at a time, while they keep it from meeting a bound.
+"""Change a product's timeouts, one step at a time, while they keep it from meeting a bound.
 
 The search space holds only the defaults, so a shorter timeout never wins by a lucky latency.
+Timeouts get shorter, unless the faults stall servers and a longer election timeout ends the misses.
 """
 
 import math
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
 from concur._internal.plural import listed
 from concur.comparison.phases import FAILED_SHARE_MAX
+from concur.errors import BadInput
+from concur.faults.catalogue import GcPause, Pause, SlowDisk, SlowLink, SlowNode
 from concur.parts.profile import Profile
+from concur.parts.timeouts import ELECTION
 from concur.search.defaults import context_of
 from concur.search.evaluator import Evaluator
 from concur.search.objective import BY_REGION, DOWNTIMES, Objective
@@ -19,6 +24,10 @@ from concur.search.space import Deployment
 LIMITS_S = (8.0, 6.0, 5.0, 4.0, 3.0, 2.0, 1.5, 1.0, 0.8, 0.6, 0.5, 0.4)
 """Each step cuts the timeouts to one of these. An outage lasts as long as the longest of them."""
 AFFECTED_BY_FAULTS = (*BY_REGION, "throughput", "commands", "unanswered", "rejected")
+STALLS = GcPause, Pause, SlowDisk, SlowLink, SlowNode
+LONGER_S = (2.0, 5.0, 10.0, 20.0)
+"""The election timeouts that are tried against stalls, each on at most `STALL_SEEDS` seeds."""
+STALL_SEEDS = 4
 
 
 def may_shorten(evaluator: Evaluator, trial: Trial) -> bool:
@@ -26,13 +35,15 @@ def may_shorten(evaluator: Evaluator, trial: Trial) -> bool:
     return bool(_steps(evaluator, trial))
 
 
-def shorten(evaluator: Evaluator, index: int, seed: int) -> bool:
-    """Give a candidate shorter timeouts if it needs them, and return whether it got any.
+def adjust_timeouts(evaluator: Evaluator, index: int, seed: int) -> bool:
+    """Give a candidate other timeouts if it needs them, and return whether it got any.
 
     That is the next step, or the last if downtime is the objective, but none at which noise causes
     an election. The caller must then measure the candidate again.
     """
     steps = _steps(evaluator, evaluator.trials[index]) if index in evaluator.trials else []
+    if steps and (longer := _outlasting_stalls(evaluator, evaluator.trials[index])):
+        steps = [longer]
     for one in reversed(steps) if evaluator.objective.metric in DOWNTIMES else steps[:1]:
         (noise,) = evaluator.with_noise([one], seed)
         if not noise.elections or noise.noisy.valid is False:  # a violation must show
@@ -41,6 +52,42 @@ def shorten(evaluator: Evaluator, index: int, seed: int) -> bool:
             evaluator.losses.pop(index, None)
             return True
     return False
+
+
+def has_stalls(evaluator: Evaluator, trial: Trial) -> bool:
+    """Return whether the user's faults delay a server without stopping it."""
+    task = evaluator.task(trial.index, evaluator.given, trial.effort.seeds[0], False)
+    return any(isinstance(fault, STALLS) for fault in task.schedule.faults)
+
+
+def _outlasting_stalls(evaluator: Evaluator, trial: Trial) -> Deployment | None:
+    """Return the candidate with the least longer timeout that ends its misses under the faults."""
+    own = evaluator.candidates[trial.index]
+    if own.shortened_for or ELECTION not in own.tuned or not has_stalls(evaluator, trial):
+        return None
+    effort = replace(trial.effort, seeds=trial.effort.seeds[:STALL_SEEDS])
+    with evaluator.under(evaluator.given, evaluator.faults) as without_losses:
+        for one in (own, *_lengthened(own)):
+            without_losses.replace(trial.index, one)
+            (tried,) = without_losses.evaluate([trial.index], effort, "longer timeouts")
+            evaluator.adopt_violations(without_losses)
+            if not tried.misses:
+                return one if tried.acceptable and one is not own else None
+    return None
+
+
+def _lengthened(one: Deployment) -> Iterator[Deployment]:
+    """Yield the candidate with each longer election timeout that its product can set."""
+    profile = one.protocol
+    assert isinstance(profile, Profile)
+    for least_s in (s for s in LONGER_S if s > profile.election_timeout_s[0]):
+        timeout_s = profile._timeout_range(profile._in_whole_ticks(least_s))
+        longer = profile.clone().set_params(election_timeout_s=timeout_s)
+        try:
+            longer.validate(len(one.regions)).require_whole_ticks()
+        except BadInput:
+            continue
+        yield replace(one, protocol=longer, lengthened=True)
 
 
 def _steps(evaluator: Evaluator, trial: Trial) -> list[Deployment]:
