@@ -26,7 +26,8 @@ def register_type(cls: type[T], *, encode: Callable[[T], Any], decode: Callable[
         A pure function from an instance to a value that needs no type, such as a str or a tuple.
         A reader without a type gets that value.
     decode : callable
-        The inverse of `encode`. A write is refused if the result differs from the instance.
+        The inverse of `encode`. A write is refused if the result differs from the instance or,
+        if the class has no `==`, encodes differently. It must read all that was ever stored.
 
     Raises
     ------

@@ -7,7 +7,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from concur._codec.leaves import LEAVES, REGISTERED, Unfit, is_textual, plain
+from concur._codec.leaves import LEAVES, REGISTERED, Unfit, check_zone, is_textual, plain
 from concur._codec.packing import Packer, Unpacker, is_filled
 from concur._codec.plans import Plan, plan_of
 from concur._codec.records import CLASS, Mapped, Model, RecordClass, Renamed
@@ -68,6 +68,7 @@ class Fitter:
                 dict(value) if type(value) is Named else plain(value), plan, exact
             )
         if actual not in LEAVES and is_textual(actual):
+            check_zone(value)
             if self._in_union or _convert(Packer().pack(value), kind, plan) != value:
                 raise Unfit(f"this {actual.__name__} is stored as a str, and would not read back")
             return value
@@ -114,10 +115,12 @@ class Fitter:
             optional = len(getattr(kind, "_field_defaults", ()))
             if not 0 <= len(parts) - len(value) <= optional:
                 raise Unfit(f"{len(value)} items, expected {len(parts)}")
-        items = {}
+        items: dict[Any, Any] = {}
         try:
             for key, item in value.items() if kind is dict else enumerate(value):
                 name = built(self.fit(key, parts[0], exact)) if kind is dict else key
+                if name in items and not self.source:
+                    raise Unfit(f"two keys would read back as {name!r:.40}; remove one")
                 items[name] = self.fit(item, parts[key if plan.is_row else -1], exact)
         except Unfit as error:
             raise error.inside(f"[{key!r:.40}]") from None

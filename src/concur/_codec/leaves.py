@@ -41,15 +41,25 @@ class Custom(NamedTuple):
 
     def dump(self, value: Any) -> Any:
         """Return what is stored for `value`. Raises Unfit unless that reads back equal."""
-        try:
-            stored = self.encode(value)
-        except Exception as error:
-            raise Unfit(f"encode= raised {error!r:.200}") from None
+        stored = self._encoded(value)
         copy = self.load(stored)
         has_equality = value.__class__.__eq__ is not object.__eq__
-        if type(copy) is not type(value) or (has_equality and (copy == value) is False):
+        is_equal = type(copy) is type(value) and (copy == value if has_equality else None)
+        if is_equal is False:
             raise Unfit(f"{value!r:.40} would read back as {copy!r:.40}; check encode= and decode=")
+        again = stored if is_equal is True else self._encoded(copy)
+        if again is not stored and repr(again) != repr(stored) and again != stored:  # NaN != NaN
+            raise Unfit(
+                f"encode= gives {stored!r:.40}, but {again!r:.40} once that is decoded; "
+                "make decode= its exact inverse"
+            )
         return stored
+
+    def _encoded(self, value: Any) -> Any:
+        try:
+            return self.encode(value)
+        except Exception as error:
+            raise Unfit(f"encode= raised {error!r:.200}") from None
 
     def load(self, stored: Any) -> Any:
         """Return the instance for a `stored` value, or raise Unfit."""
@@ -67,6 +77,12 @@ def is_textual(cls: Any) -> bool:
     package = getattr(cls, "__module__", "").partition(".")[0]
     is_url = package.startswith("pydantic") and hasattr(cls, "unicode_string")
     return is_url or package in ("pathlib", "ipaddress") or cls in (time, timedelta)
+
+
+def check_zone(value: Any) -> None:
+    """Raise Unfit for a time of day whose text omits its zone, which `==` ignores as well."""
+    if type(value) is time and value.tzinfo is not None and value.utcoffset() is None:
+        raise Unfit(f"a time would lose its zone {value.tzinfo}; store the zone's name separately")
 
 
 def is_numpy_scalar(cls: Any) -> bool:

@@ -3,7 +3,8 @@
 import re
 from collections import Counter, OrderedDict, defaultdict
 from dataclasses import dataclass
-from datetime import UTC, date, datetime
+from datetime import UTC, date, datetime, time
+from decimal import Decimal
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
@@ -12,6 +13,7 @@ import pytest
 
 from concur import BadInput, Undecodable, register_type
 from concur._codec.codec import Read, Written, decode, encode, encode_key
+from concur.embedded.objects.client import encode_arguments
 from tests.embedded.values.classes import Box, Cat
 
 
@@ -162,3 +164,30 @@ def test_times_are_stored_while_the_clock_is_frozen():
     with pytest.importorskip("freezegun").freeze_time("2024-01-01"):
         times = [real, datetime.now(UTC), date.today()]
         assert decode(encode(times, kind), kind) == times
+
+
+class Price:
+    def __init__(self, amount):
+        self.amount = amount
+
+
+register_type(Price, encode=lambda x: int(x.amount * 100), decode=lambda x: Price(x / 100))
+
+
+@pytest.mark.parametrize(
+    ("good", "bad", "problem"),
+    [
+        (Price(0.5), Price(0.585), "gives 58, but 57"),
+        (time(5, tzinfo=UTC), time(5, tzinfo=ZoneInfo("Europe/Paris")), "lose its zone"),
+    ],
+)
+def test_a_loss_that_equality_cannot_show_is_refused(good, bad, problem):
+    for store in lambda x: encode(x, type(x)), lambda x: encode_arguments("put", (x,), {}):
+        store(good)
+        with pytest.raises((BadInput, TypeError), match=problem):
+            store(bad)
+
+
+def test_a_conversion_merges_no_keys():
+    with pytest.raises(BadInput, match="two keys"):
+        encode({"1": 1, "1.0": 2}, dict[Decimal, int])

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from concur._codec.leaves import REGISTERED, Unfit, is_textual
+from concur._codec.leaves import REGISTERED, Unfit, check_zone, is_textual
 from concur.embedded.objects.stored import TEXT, Record
 
 
@@ -18,6 +18,7 @@ def box(value: Any, freeze: Callable[[Any], Any]) -> Record:
     cls = type(value)
     if custom := REGISTERED.get(cls):
         return Record(TEXT, (("type", cls.__name__), ("text", freeze(custom.dump(value)))))
+    check_zone(value)
     name = f"{cls.__module__.partition('._')[0]}.{cls.__name__}"  # private modules come and go
     with suppress(TypeError, ValueError):
         if unbox(name, text := msgspec.to_builtins(value, enc_hook=str)) == value:
