@@ -60,6 +60,11 @@ class Builder:
         return instance
 
     def _from_written_dict(self, tree: Fields, values: dict[str, Any]) -> Any:
+        if tree.unknown:
+            warn_once(
+                f"a dict is written as {tree.record.cls.__name__}, which will not read its keys "
+                f"{[*tree.unknown]!r:.80}; correct or remove them"
+            )
         if tree.record.has_validators:
             return construct(tree.record, values)
         return self._restored(tree, values, [*tree.record.fields])

@@ -32,9 +32,9 @@ import msgspec
 
 from concur._codec import enums
 from concur._codec.leaves import PARSERS, SCALARS, TIMES
-from concur._codec.records import CLASS
+from concur._codec.records import CLASS, Mapped
 from concur._codec.trees import Fields, Named, Row, Wrapped, records_in
-from concur._codec.writers import DICT_WRITER, EVERY_CLASS
+from concur._codec.writers import DICT_WRITER, EVERY_CLASS, NO_CLASS
 
 PLAIN, _RICH = b"\x01", b"\x02"
 _LIST, _TUPLE, _SET, _FROZENSET, DICT, _BIG_INT = range(6)
@@ -245,6 +245,9 @@ class Packer:
         """Return all items of a record, its writer, and its unset fields."""
         tag = [fields.record.tag] * (fields.is_tagged or fields.record.tag[0] != CLASS)
         unknown, writer = self._inherited.get(fields, (fields.unknown, fields.writer))
+        is_partial = len(fields) < len(fields.record.fields) and type(fields.record) is not Mapped
+        if unknown and is_partial:  # its class would take an unstorable default for a rename
+            writer = NO_CLASS
         unset = fields.unset
         if names := [mark for x in unknown.values() if type(x) is _Kept for mark in x.marks]:
             unset = ",".join(filter(None, [unset, *names]))

@@ -285,3 +285,13 @@ def test_shortening_keeps_stamps_and_unset_fields(value):
     named, bare = (Written(value, type(value), stamps=True, signs=x) for x in (True, False))
     named.shorten()
     assert (named.data, named.prefix) == (bare.data, bare.prefix)
+
+
+@pytest.mark.parametrize("default", ["", msgspec.UNSET])
+def test_a_misspelled_key_warns_once_and_leaves_the_record_readable(default, caplog):
+    order = msgspec.defstruct("Order", [("id", int), ("note", str | msgspec.UnsetType, default)])
+    data = None
+    for value in {"id": 1, "notes": "x"}, {"id": 1, "notes": "y"}, {"id": 1}:
+        data = write(value, order, over=data)
+        assert read(data, order) == order(1)
+    assert ["['notes']" in each for each in caplog.messages] == [True]
