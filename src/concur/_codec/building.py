@@ -98,7 +98,8 @@ class Builder:
     def _note_added(self, tree: Fields, field: Field, instance: Any) -> None:
         varies = not _is_literal(field.default, getattr(instance, field.name))
         if _may_store(tree, field):
-            self.added.append((tree, field.stored))
+            if varies or tree.reading in (Reading.OWN, Reading.UNNAMED):
+                self.added.append((tree, field.stored))
             self.must_store |= varies
         elif varies and (field.default or tree.record.hooks):
             self._varying[id(instance)].add(field.stored)

@@ -15,7 +15,7 @@ from concur._codec.packing import (
     KeyPacker,
     Packer,
     Unpacker,
-    mark_filled,
+    fill,
     stamped,
     without_writers,
 )
@@ -240,9 +240,9 @@ def _completed(source: Unpacker, added: list[tuple[Fields, str]]) -> bytes:
     packer.version = source.version
     for fields, name in added:
         if fields.packed is not None:
-            fields.packed += name, packer.pack(fields[name])
-            if class_name(fields.writer) not in fields.record.names:
-                mark_filled(fields.packed, name)
+            names = fields.record.names
+            reader = None if class_name(fields.writer) in names else names[0]
+            fill(fields.packed, name, packer.pack(fields[name]), reader)
     packer.name_plain_dicts()
     whole = Packer(signs=True)
     return packer.version + _encode(whole.finish(whole.repack(source.packed)))

@@ -8,7 +8,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 
 from concur._codec.leaves import LEAVES, REGISTERED, Unfit, check_zone, is_textual, plain
-from concur._codec.packing import Packer, Unpacker, is_filled
+from concur._codec.packing import Packer, Unpacker, fillers, is_filled
 from concur._codec.plans import Plan, plan_of
 from concur._codec.records import CLASS, Mapped, Model, RecordClass, Renamed
 from concur._codec.trees import (
@@ -207,6 +207,8 @@ class Fitter:
             tree.writer, unset = self.source.notes(tree.packed or [])
             tree.reading = reading_of(tree.writer, record)
             tree.unset = unset if type(record) is Model else None
+            if "+" in unset and class_name(tree.writer) in record.names:
+                value = _without_foreign_defaults(value, tree)
         if label in value:
             value = dict(value)
             if (found := value.pop(label)) not in record.tags:
@@ -270,6 +272,13 @@ class Fitter:
         if is_lenient:
             return value
         raise problem
+
+
+def _without_foreign_defaults(value: dict[Any, Any], tree: Fields) -> dict[Any, Any]:
+    """Omit those fields of the writer's class that a reader of another class has filled in."""
+    foreign = {k for k, cls in fillers(tree.packed).items() if cls not in tree.record.names}
+    foreign &= {field.stored for field in tree.record.fields.values()}
+    return {name: part for name, part in value.items() if name not in foreign}
 
 
 def _wrapped(tree: Any, plan: Plan) -> Wrapped:

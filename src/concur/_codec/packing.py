@@ -7,8 +7,8 @@ Version 2 adds the tags from `_DATETIME` on. A value without them is still writt
 that it keeps its bytes, and programs of earlier releases can read it.
 
 A dict may repeat its first key, if that is a str. Every release decodes the last value, so earlier
-ones can hold notes: a type's stamp as bytes, and then a str such as "age,+card,@User". That lists a
-model's unset fields, the fields that readers of other classes have filled in, and the writer.
+ones can hold notes: a type's stamp as bytes, and then a str such as "age,+card+Row,@User". That
+lists a model's unset fields, each field that a reader of another class filled in, and the writer.
 Release 0.4 takes all three for unset fields, and ignores the names that its model lacks.
 
 Plain dicts share one mark: if the note of a value's first dict starts with "=7,", its seven dicts
@@ -107,17 +107,33 @@ def _split_mark(note: str) -> tuple[int, str]:
     return int(count), rest
 
 
-def mark_filled(packed: list[Any], name: str) -> None:
-    """Note in a packed record that the field `name` is from a reader, and not from its writer."""
-    if _note_of(packed) is None:
-        _with_note(packed, f"+{name}")
+def fill(packed: list[Any], name: str, value: Any, reader: str | None) -> None:
+    """Set the field `name` of a packed record. `reader` names a class other than its writer."""
+    if is_filled(packed, name):  # the writer's class replaces another's default
+        packed[2] = ",".join(x for x in packed[2].split(",") if _field_of(x) != name)
+        at = 3 + 2 * packed[3::2].index(name)
+        packed[at + 1] = value
     else:
-        packed[2] = f"+{name},{packed[2]}"
+        packed += name, value
+    if reader and _note_of(packed) is None:
+        _with_note(packed, f"+{name}+{reader}")
+    elif reader:
+        packed[2] = f"+{name}+{reader},{packed[2]}"
+
+
+def _field_of(mark: str) -> str:
+    return mark[1:].rsplit("+", 1)[0] if mark.startswith("+") else mark
+
+
+def fillers(packed: list[Any] | None) -> dict[str, str]:
+    """Return the fields of a packed record that readers have filled in, with their classes."""
+    marks = (_note_of(packed or []) or "").split(",")
+    return {_field_of(x): x.rpartition("+")[2] for x in marks if x.startswith("+")}
 
 
 def is_filled(packed: list[Any] | None, name: Any) -> bool:
-    """Return whether `mark_filled` was called for the field `name`."""
-    return f"+{name}" in (_note_of(packed or []) or "").split(",")
+    """Return whether the field `name` is from a reader, and not from the record's writer."""
+    return name in fillers(packed)
 
 
 def stamped(packed: list[Any], stamp: bytes) -> list[Any]:
@@ -323,7 +339,7 @@ class Unpacker:
         pairs = zip(packed[1::2], packed[2::2], strict=True)
         marks = [*filter(None, self.notes(packed)[1].split(","))]
         return {
-            self.unpack(key): _Kept(part, self.version, [x for x in marks if x.lstrip("+") == key])
+            self.unpack(key): _Kept(part, self.version, [x for x in marks if _field_of(x) == key])
             for key, part in pairs
         }
 

@@ -295,3 +295,16 @@ def test_a_misspelled_key_warns_once_and_leaves_the_record_readable(default, cap
         data = write(value, order, over=data)
         assert read(data, order) == order(1)
     assert ["['notes']" in each for each in caplog.messages] == [True]
+
+
+def test_the_writer_takes_no_default_from_a_report():
+    fields = {"id": int, "name": str, "card": (UUID, pydantic.Field(default_factory=uuid4))}
+    row = pydantic.create_model("Row", **fields, currency=(str, "USD"))
+    report = Read(write(Old(1, "ann")), row)
+    assert "currency" not in decode(report.completed)
+    for data in report.completed, write(Old(1, "anne"), over=report.completed):
+        assert read(data, version(("card", UUID | None, None))).card is None
+        own = Read(data, version(card()))
+        assert read(own.completed, version(card())).card == own.value.card != report.value.card
+        declared = Formerly("User")(pydantic.create_model("Row", **fields))
+        assert read(data, declared).card == report.value.card
