@@ -23,7 +23,7 @@ from concur._codec.pairing import carry_unknown, counterparts, inherited, locate
 from concur._codec.plans import Plan, plan_of
 from concur._codec.quick import pack_exact, unpack_exact
 from concur._codec.records import Renamed
-from concur._codec.trees import Fields, flatten, known, records_in, remember
+from concur._codec.trees import Fields, flatten, known, records_in, remember, remember_key
 from concur._codec.writers import Reading, class_name, warn_once
 from concur._internal.inputs import DEPTH_MAX
 from concur._internal.nesting import on_any_stack
@@ -115,7 +115,7 @@ class Written:
         if self._kind is None:
             return packer.encode(flatten(value, False, levels))
         plan = plan_of(self._kind)
-        self.keeps_fields = plan.has_records
+        self.keeps_fields, packer.key = plan.has_records, self._place
         try:
             packed = pack_exact(value, plan, packer)
             may_stamp = plan.record is not None
@@ -196,7 +196,7 @@ class Read:
 
     def _read(self, data: bytes, kind: Any, place: Any, later: "Read | None") -> None:
         source = Unpacker(data, kind)
-        self._data, self._kind = data, kind
+        self._data, self._kind, source.key = data, kind, place
         if kind is None:
             self.value = source.unpack(source.packed)
             return
@@ -214,8 +214,10 @@ class Read:
                     ours.update({k: theirs[k] for k in _added(ours) if k in theirs})
         builder = self._builder = Builder()
         self.value = builder.build(self.tree)
-        for instance, fields in builder.instances if fitter.has_unknown else ():
-            remember(instance, fields)
+        for instance, fields in builder.instances:
+            remember_key(instance, fields.record, place)
+            if fitter.has_unknown:
+                remember(instance, fields)
         if builder.must_store:
             self.completed = _completed(source, builder.added)
 

@@ -166,6 +166,7 @@ class Packer:
     """
 
     version = PLAIN
+    key: Any = None  # that the value is written to
     _has_unnamed = False  # a record of an earlier release, which a mark would turn into a dict
 
     def __init__(self, signs: bool = False, inherited: Inherited | None = None) -> None:
@@ -300,6 +301,7 @@ class Unpacker:
     `dicts` has the packed form of each dict, by identity.
     """
 
+    key: Any = None  # that the value is read from
     _is_expanded = False
 
     def __init__(self, data: bytes, kind: Any) -> None:

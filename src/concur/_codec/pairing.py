@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from concur._codec.leaves import Unfit
 from concur._codec.packing import Inherited
 from concur._codec.records import KEYS as KEYS
-from concur._codec.trees import COLLECTIONS, Fields, Row, known, records_in
+from concur._codec.trees import COLLECTIONS, Fields, Row, is_moved, known, records_in
 from concur._codec.writers import Reading, after_partial_write, warn_of_view, warn_once
 
 
@@ -149,23 +149,39 @@ def _pair_items(new: Any, old: Any) -> list[tuple[int, Any, Any]]:
     return [(at, ours[at], theirs[was]) for at, was in pairs.items()]
 
 
+def _displaces(new: Fields, source: Fields | None, old: Fields) -> bool:
+    """Return whether `new` has no id, and was read from another record than `old`.
+
+    `source` is that record, if it is part of the same stored value.
+    """
+    if _id_of(new) is not None:
+        return False
+    if source is not None:
+        return source is not old
+    if new.origin is not None and new.origin.unknown:
+        return bool(_key_of(new.origin) != _key_of(old))
+    return is_moved(new.instance, _key_of(old))
+
+
 def inherited(new: Any, old: Any) -> Inherited:
     """Return what the records of the tree `new` take over from `old`, which they replace."""
     continued = dict(counterparts(new, old))
-    stored = {_source(each): each for each in records_in(old) if each.unknown}
+    stored = {_source(each): each for each in records_in(old)}
+    displaced: set[Fields] = set()
     result = {}
     for fields in records_in(new):
         was, origin = continued.get(fields), fields.origin
+        moved = stored.get(_source(origin)) if origin is not None else None
+        if was is not None and _displaces(fields, moved, was):
+            displaced.update(records_in(was))
         if was is not None and origin is not None and origin.place == was.place:
             sources, own = [was], {}  # the store has the latest values
         else:
-            moved = stored.get(_source(origin))
             sources = [x for x in (was, moved) if x is not None and not _changes_id(fields, x)]
             own = dict(fields.unknown)
         unknown = {name: part for source in sources for name, part in source.unknown.items()}
-        if was and origin and _key_of(origin) != _key_of(was) and _id_of(fields) is None:
-            # A record from another key must not get these in place of the values that it had.
-            unknown = {k: x for k, x in unknown.items() if origin.unknown.get(k, x) == x}
+        if was in displaced:  # only the values that the instance was read with may stay
+            unknown = {k: x for k, x in unknown.items() if origin and origin.unknown.get(k) == x}
         if unknown or fields.unknown:
             writers = [after_partial_write(source.writer) for source in sources if source.unknown]
             result[fields] = unknown | own, writers[0] if writers else fields.writer

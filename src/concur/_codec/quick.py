@@ -10,7 +10,7 @@ from concur._codec.packing import DICT, TAGS, Packer, Unpacker
 from concur._codec.plans import Plan, plan_of
 from concur._codec.records import CLASS, record_class
 from concur._codec.restoring import restore
-from concur._codec.trees import flatten, has_origin
+from concur._codec.trees import flatten, has_origin, is_moved, remember_key
 from concur._codec.writers import EVERY_CLASS
 
 LEVELS_MAX = 16
@@ -38,7 +38,7 @@ def pack_exact(value: Any, plan: Plan, packer: Packer, levels: int = LEVELS_MAX)
             ):
                 item = pack_exact(item, part, packer, levels)
             packed += stored, item
-        if has_origin(value) or not plan.fields:
+        if has_origin(value) or is_moved(value, packer.key) or not plan.fields:
             raise LookupError
         if record.hooks or record.derived(value):
             restore(record, _copy(record.values(value)), strict=True, written=value)
@@ -91,6 +91,7 @@ def unpack_exact(packed: Any, plan: Plan, source: Unpacker) -> Any:
             values[name] = item if is_scalar else unpack_exact(item, part, source)
         instance = restore(record, values)
         record.mark_unset(instance, unset)
+        remember_key(instance, record, source.key)
         return instance
     if kind is dict:
         items = dict(

@@ -191,6 +191,12 @@ class RecordClass:
         return [self.fields[name].stored if name in self.fields else name for name in KEYS]
 
     @cached_property
+    def is_known_by_key(self) -> bool:
+        """Whether instances have no id, and allow the weak reference that remembers their key."""
+        has_references = type(self) is not Mapped and self.cls.__weakrefoffset__ != 0
+        return has_references and self.fields.keys().isdisjoint(KEYS)
+
+    @cached_property
     def computed(self) -> list[str]:
         """The names of the fields that the constructor does not take."""
         declared = getattr(self.cls, "__dataclass_fields__", {}).values()

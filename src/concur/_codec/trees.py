@@ -68,6 +68,32 @@ _origins: dict[int, tuple[Any, Fields]] = {}
 """By identity, the live instances that were read from a value with unknown fields."""
 
 
+class _KeyReference(weakref.ref[Any]):
+    __slots__ = ("identity", "key")
+    identity: int
+    key: Any
+
+
+_keys: dict[int, _KeyReference] = {}
+"""By identity, the live instances without an id that were read under a key."""
+
+
+def _forget_key(reference: _KeyReference, forget: Any = _keys.pop) -> None:
+    forget(reference.identity, None)
+
+
+def remember_key(instance: Any, record: RecordClass, key: Any) -> None:
+    """Note the `key` that `instance` was read from, if nothing else identifies its record."""
+    if key is not None and record.is_known_by_key:
+        reference = _keys[id(instance)] = _KeyReference(instance, _forget_key)
+        reference.identity, reference.key = id(instance), key
+
+
+def is_moved(instance: Any, key: Any) -> bool:
+    """Return whether `instance`, which is written to `key`, is remembered under another."""
+    return key is not None and id(instance) in _keys and _keys[id(instance)].key != key
+
+
 def has_origin(instance: Any) -> bool:
     """Return whether `instance` is remembered."""
     return id(instance) in _origins

@@ -256,3 +256,11 @@ def test_a_stale_write_keeps_a_newer_field_beside_containers_that_were_edited():
     d.new.do(action(lambda s: s.update(a=replace(s["a"], note="banned"))))
     d.old.do(put("a"), stale)
     assert d.new.get("a").note == "banned"
+
+
+def test_a_command_that_swaps_records_without_an_id_shares_no_field():
+    d = Deploy(FIELDS[1:], [*FIELDS[1:], NOTE])
+    d.new.do(put("a"), ann := d.two("ann", 0, "admin"))
+    d.old.do(put("b"), d.one("bob", 0))
+    d.old.do(action(lambda s: s.update(a=s["b"], b=s["a"])))
+    assert (d.new.get("a"), d.new.get("b")) == (d.two("bob", 0), ann)

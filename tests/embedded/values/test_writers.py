@@ -308,3 +308,17 @@ def test_the_writer_takes_no_default_from_a_report():
         assert read(own.completed, version(card())).card == own.value.card != report.value.card
         declared = Formerly("User")(pydantic.create_model("Row", **fields))
         assert read(data, declared).card == report.value.card
+
+
+@pytest.mark.parametrize("more", [{}, {"age": 3}])
+def test_a_moved_instance_without_an_id_inherits_nothing(more):
+    old = make_dataclass("User", [("name", str)])
+    new = make_dataclass("User", [("name", str), ("card", str)])
+    bob = make_dataclass("User", [("name", str), *[(key, int) for key in more]])("bob", **more)
+    ann, moved = write(new("ann", "A")), read(write(bob), old)
+    assert decode(write(moved, over=ann, place="other")) == vars(bob)
+    for data in write(moved, over=ann), write(old("bob"), over=ann, place="other"):
+        assert decode(data)["card"] == "A"
+    both = Written((new("ann", "A"), bob)).data
+    swapped = write(read(both, tuple[old, old])[::-1], tuple[old, old], over=both)
+    assert decode(swapped) == decode(both)[::-1]

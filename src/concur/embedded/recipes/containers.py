@@ -176,7 +176,7 @@ class AsyncDict(_Keyed):
         Raises `Undecodable`, and removes nothing, if the value does not fit the dict's type.
         """
         while item := await self._store.get(self._key(key)):
-            value = codec.Read(item.value, self._type, self._place(key)).value
+            value = codec.Read(item.value, self._type, self._place(key), item.key).value
             if (await self._store.txn([unchanged(item)], [Delete(item.key)])).succeeded:
                 return value
         return default
