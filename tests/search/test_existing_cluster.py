@@ -38,6 +38,11 @@ def test_a_product_gets_a_timeout_that_outlasts_a_stall():
     search.fit(faults=stall, disk_sync_ms=10, **QUIET)
     assert search.best_protocol_.election_timeout_s[0] > 1
     assert "when the faults stall servers. Price: slower failover" in search.recommendation()
+    search.set_params(survive=1, require="unavailable_s<4.8")
+    text = search.fit(faults=stall, disk_sync_ms=10, **QUIET).recommendation()
+    assert search.best_ is None
+    assert "Price: slower failover" in text
+    assert "shortened" not in text
 
 
 @pytest.mark.parametrize("counts", [{"tokyo": 2, "ireland": 1}, "tokyo=2, ireland=1"])

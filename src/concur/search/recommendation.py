@@ -440,7 +440,9 @@ def nothing_found(found: SearchResult) -> Iterator[str]:
         yield f"None found{when} that meets the requirements.{nearest}"
         if missing[0].deployment.shortened_for:
             yield f"That is with shortened timeouts: {specification(missing[0])}."
-        if fails_too_often(found.objective, missing[0]):
+        if lengthened := missing[0].deployment.lengthened:
+            yield from settings(found, missing[0])
+        if lengthened or fails_too_often(found.objective, missing[0]):
             yield "To accept failed requests, bound them, as in --require 'unanswered<500'."
         if untested := sum(trial.acceptable and trial.noise is None for trial in found.trials):
             yield f"{counted(untested, 'lower-ranked candidate')} ran only without losses."

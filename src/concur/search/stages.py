@@ -142,7 +142,8 @@ class Stages:
         if why := self._cut_faults(first):
             yield f"Warning: faults were cut off, as {why}."
         elects = "election_timeout_s" in first.deployment.protocol.get_params()
-        if first.misses and elects and has_stalls(self.evaluator, first):
+        untried = elects and not first.deployment.lengthened
+        if first.misses and untried and has_stalls(self.evaluator, first):
             yield (
                 "The faults stall servers. A timeout that outlasts a stall avoids an election, but "
                 "slows failover. To try one: -p 'election_timeout_s=[5,10]'."

@@ -44,6 +44,8 @@ def adjust_timeouts(evaluator: Evaluator, index: int, seed: int) -> bool:
     steps = _steps(evaluator, evaluator.trials[index]) if index in evaluator.trials else []
     if steps and (longer := _outlasting_stalls(evaluator, evaluator.trials[index])):
         steps = [longer]
+    elif evaluator.candidates[index].lengthened:  # shorter ones bring the elections back
+        return False
     for one in reversed(steps) if evaluator.objective.metric in DOWNTIMES else steps[:1]:
         (noise,) = evaluator.with_noise([one], seed)
         if not noise.elections or noise.noisy.valid is False:  # a violation must show
