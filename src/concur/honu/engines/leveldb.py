@@ -35,6 +35,10 @@ def connect(directory: Path) -> Any:
     )
 
 
+def _compact(database: Any) -> None:
+    database.compact_range(start=b"\0", stop=b"\xff" * 512)  # without bounds, plyvel does nothing
+
+
 class LevelDBEngine(BuiltIn):
     """The `leveldb` engine. See `Engine` for the parameters."""
 
@@ -52,7 +56,7 @@ class LevelDBEngine(BuiltIn):
     def _repair(folder: Path) -> None:
         plyvel.repair_db(os.fsencode(folder))
         with closing(connect(folder)) as database:
-            database.compact_range()  # all tables are now in level 0, where old rows can hide new
+            _compact(database)  # all tables are now in level 0, where old rows can hide new
 
     def _get(self, key: bytes) -> bytes | None:
         value: bytes | None = self._database.get(key, verify_checksums=True)

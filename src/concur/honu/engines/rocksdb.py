@@ -4,7 +4,7 @@ import fcntl
 from contextlib import ExitStack
 from pathlib import Path
 
-from rocksdict import AccessType, BlockBasedOptions, Options, Rdict, WriteBatch, WriteOptions
+from rocksdict import AccessType, BlockBasedOptions, Options, Rdict, WriteBatch
 
 from concur.honu.engines.built_in import BuiltIn, Writes, scratch
 from concur.honu.engines.locks import anchored, lasting_lock
@@ -37,10 +37,10 @@ class RocksDB(BuiltIn):
                 if file.suffix in (".sst", ".log") or file.name.startswith(("CURRENT", "MANIFEST")):
                     (anchor / file.name).symlink_to(file)
         self._may_flush = not self._read_only
-        self._options = WriteOptions()
-        self._options.sync = self.durable
         access = AccessType.read_only() if self._read_only else AccessType.read_write()
-        self._database = Rdict(str(anchor), settings(), access_type=access)
+        options = settings()
+        families = {"default": options}  # or rocksdict loads the stored ones, without the filter
+        self._database = Rdict(str(anchor), options, families, access)
         opened.callback(self._close_database)
         if not self._read_only:
             opened.enter_context(lasting_lock(self.directory / "LOCK", fcntl.F_WRLCK))
@@ -69,7 +69,9 @@ class RocksDB(BuiltIn):
         for key, value in writes.items():
             batch.delete(key) if value is None else batch.put(key, value)
         self._may_flush = False  # closing would repeat the error of a failed write
-        self._database.write(batch, self._options)
+        self._database.write(batch)
+        if self.durable:
+            self._database.flush_wal(True)  # unlike a synced write, this releases the GIL
         self._may_flush = True
 
     def _close_database(self) -> None:

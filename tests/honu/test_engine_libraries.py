@@ -1,0 +1,32 @@
+"""The built-in engines avoid the traps of their libraries."""
+
+from contextlib import ExitStack, closing
+
+import pytest
+
+from concur.honu.engines import engine_class
+from concur.honu.engines.built_in import repaired
+
+
+def test_rocksdb_has_its_filter_and_cache_at_every_opening(tmp_path):
+    pytest.importorskip("rocksdict")
+    seen = []
+    for _ in range(2):
+        engine_class("rocksdb")(tmp_path, True).close()
+        lines = (tmp_path / "LOG").read_text().splitlines()
+        seen.append([line for line in lines if "filter_policy:" in line or "capacity :" in line])
+    assert seen[0] == seen[1]
+    assert "bloom" in str(seen[1]).lower()
+
+
+def test_a_repaired_leveldb_prefers_a_new_row_to_an_old_one_in_a_later_table(tmp_path):
+    plyvel = pytest.importorskip("plyvel")
+    tables = {b"\x80\xa0": b"old", b"\xc0\xff": b"old", b"\xa0\xc0": b"new", b"\x80": b"new"}
+    with closing(plyvel.DB(str(tmp_path), create_if_missing=True)) as database:
+        for keys, value in tables.items():
+            for key in keys:
+                database.put(bytes([key]), value)
+            database.compact_range(start=b"\0", stop=b"\0")
+        database.compact_range(start=b"\x80", stop=b"\x80")
+    with ExitStack() as opened:
+        assert repaired(engine_class("leveldb"), tmp_path, opened).get(b"\xa0") == b"new"
