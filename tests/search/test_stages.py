@@ -4,7 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from concur import BadInput
-from concur.search.results import ranking, tie_reason
+from concur.comparison.run import run
+from concur.search.results import SearchStopped, ranking, tie_reason
 from tests.search.helpers import Forgetful, fit
 
 
@@ -78,3 +79,32 @@ def test_ties_go_by_failures_survived_then_write_latency_then_cost():
     assert [tie_reason(best, other) for other in others] == [
         "it costs more", "its writes are slower", "it survives fewer failures", "",
     ]  # fmt: skip
+
+
+def test_an_interrupted_search_keeps_its_provisional_answer():
+    lines = []
+
+    def stop(*_):
+        if len(lines) == 2:
+            raise KeyboardInterrupt
+
+    with pytest.raises(SearchStopped) as stopped:
+        fit(["raft"], {"announce": lines.append, "progress": stop}, survive=1)
+    assert stopped.value.result.best.row.losses
+
+
+def test_a_violation_after_a_loss_outlives_an_interruption(monkeypatch):
+    def violate(task):
+        result = run(task)
+        broken = replace(result, verdict=replace(result.verdict, valid=False))
+        return broken if task.lost else result
+
+    def stop(stage, *_):
+        if stage.startswith("losses"):
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr("concur.search.evaluator.run", violate)
+    with pytest.raises(SearchStopped) as stopped:
+        fit(["raft"], {"progress": stop}, survive=1, quick=True)
+    assert stopped.value.result.best is None
+    assert stopped.value.result.as_json()["violations"]

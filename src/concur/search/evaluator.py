@@ -2,7 +2,7 @@
 
 import math
 import time
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 
 import msgspec
@@ -131,16 +131,25 @@ class Evaluator:
         self.candidates[index] = one
         self._finished = {key: done for key, done in self._finished.items() if key[0] != index}
 
-    def with_noise(self, candidates: Sequence[Deployment], seed: int) -> list[Noise]:
-        """Return the runs with and without noise of each of `candidates`."""
-        tasks = [task for one in candidates for task in noise_tasks(one, self.given, seed)]
-        runs = self.run_all(tasks, "pauses, jitter and loss")
+    def with_noise(self, candidates: Mapping[int, Deployment], seed: int) -> list[Noise]:
+        """Return the runs with and without noise of each of `candidates`, given by index."""
+        tasks = [task for one in candidates.values() for task in noise_tasks(one, self.given, seed)]
+        owners = [owner for owner in candidates.items() for _ in range(2)]
+        runs = self.run_all(tasks, "pauses, jitter and loss", owners)
         return list(map(Noise, runs[::2], runs[1::2]))
 
-    def run_all(self, tasks: Sequence[Task], stage: str) -> list[Run]:
-        """Return the result of each task, in order."""
+    def run_all(
+        self, tasks: Sequence[Task], stage: str, owners: Sequence[tuple[int, Deployment]]
+    ) -> list[Run]:
+        """Return the result of each task, in order. `owners` has each one's index and candidate."""
         runs: dict[int, Run] = {}
-        self._run(tasks, stage, runs.__setitem__)
+
+        def add(position: int, result: Run) -> None:
+            runs[position] = result
+            if result.valid is False:
+                self._record_violation(*owners[position], result)
+
+        self._run(tasks, stage, add)
         return [runs[position] for position in range(len(tasks))]
 
     def _run(self, tasks: Sequence[Task], stage: str, add: Callable[[int, Run], None]) -> None:
@@ -208,6 +217,20 @@ class Evaluator:
             self._unsafe.add(one.family)
         if one.family in self._unsafe:
             self._disqualify(one.family)
+
+    def _record_violation(self, index: int, one: Deployment, result: Run) -> None:
+        """Record a further run's violation at once, as the search may end before the next trial."""
+        row = row_of(one.protocol.label, one.protocol, (result,), one.regions)
+        effort = Effort(result.seconds, (result.seed,))
+        self.trials[index] = Trial(index, one, effort, row, (), math.inf)
+        if _is_unsafe(result):
+            self._unsafe.add(one.family)
+            self._disqualify(one.family)
+
+    def has_rejected(self, trial: Trial) -> bool:
+        """Return whether runs here rule out the candidate of another evaluator's trial."""
+        own = self.trials.get(trial.index, trial)
+        return not own.acceptable or trial.deployment.family in self._unsafe
 
     def _disqualify(self, family: str) -> None:
         """Rule out a protocol that broke a safety property: its other settings were just lucky."""

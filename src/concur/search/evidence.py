@@ -305,7 +305,8 @@ class Evidence:
             for place, (key, task) in enumerate(tasks.items())
             if key not in self._runs
         }
-        runs = self.evaluator.run_all(list(new.values()), f"losses of {self.one.protocol.label}")
+        stage, owners = f"losses of {self.one.protocol.label}", [(self.index, self.one)] * len(new)
+        runs = self.evaluator.run_all(list(new.values()), stage, owners)
         for (key, task), run in zip(new.items(), runs, strict=True):
             self._runs[key] = run
             if is_lighter(task.setting.workload, self.given.workload):

@@ -133,7 +133,7 @@ def tested_with_noise(screening: Screening, trials: Sequence[Trial]) -> dict[int
     candidates, chosen = evaluator.candidates, {trial.index: trial.index for trial in trials}
     tried = {t.index: t.deployment for t in trials if t.index not in evaluator.noise}
     for lengthenings in range(LENGTHENINGS_MAX + 1):
-        results = evaluator.with_noise(list(tried.values()), seed)
+        results = evaluator.with_noise(tried, seed)
         for (origin, one), noise in zip(list(tried.items()), results, strict=True):
             steady = not noise.elections or noise.noisy.valid is False  # a violation must show
             if steady or not lengthenings:

@@ -23,7 +23,8 @@ def with_every_leader(evaluator: Evaluator, trial: Trial) -> Trial:
     rows, misses, doubts = [trial.row], [], dict(trial.doubts or {})
     for leader in list(dict.fromkeys(one.regions))[1:]:
         regions, when = led_by(leader, one.regions), f" with the leader in {leader}"
-        runs = evaluator.run_all([replace(t, replica_regions=regions) for t in tasks], "leaders")
+        led = [replace(task, replica_regions=regions) for task in tasks]
+        runs = evaluator.run_all(led, "leaders", [(trial.index, one)] * len(led))
         row = row_of(one.protocol.label, one.protocol, tuple(runs), regions, None)
         if row.valid is not True:
             return replace(trial, row=row)

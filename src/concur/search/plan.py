@@ -1,5 +1,6 @@
 """Plan a search: check its inputs, list its candidates, and choose the length of its runs."""
 
+import statistics
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -164,7 +165,7 @@ def _shortest_s(
     """Return the length of the shortest useful run. A schedule with fixed times is not cut."""
     if faults and (not isinstance(spec, str) or spec.startswith("@") or spec.endswith(".json")):
         return given.seconds
-    typical = min(candidates[len(candidates) // 2].commands_per_s, COMMANDS_PER_S_MAX)
+    typical = min(statistics.median_low(c.commands_per_s for c in candidates), COMMANDS_PER_S_MAX)
     least_s = max(SHORTEST_COMMANDS / typical, SHORTEST_ROUND_TRIPS * given.round_trip_max_s())
     return min(max(least_s, SHORTEST_WITH_FAULTS_S * faults), given.seconds)
 

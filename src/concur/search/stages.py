@@ -108,9 +108,14 @@ class Stages:
         full = Effort(plan.given.seconds, plan.method.seeds)
         return Screening(evaluator, full, plan.seconds_min, plan.method.trials)
 
-    def _trials_so_far(self) -> list[Trial]:
-        """Return the trials of the full search, or the provisional ones until it has any."""
-        return list((self.evaluator.trials or self._provisional).values())
+    def _trials_so_far(self, complete: bool = False) -> list[Trial]:
+        """Return the trials of the full search, and the provisional answer until it has its own."""
+        trials = dict(self.evaluator.trials or self._provisional)
+        if not complete and not any(map(_is_answer, trials.values())):
+            for trial in filter(_is_answer, self._provisional.values()):
+                if not self.evaluator.has_rejected(trial):
+                    trials[trial.index] = trial
+        return list(trials.values())
 
     def _report(self, stage: str, done: int, total: int) -> None:
         if self.progress is not None:
@@ -151,7 +156,7 @@ class Stages:
 
     def _result(self, complete: bool) -> SearchResult:
         plan, evaluator = self.plan, self.evaluator
-        trials = tuple(map(self._with_doubt, ranking(self._trials_so_far())))
+        trials = tuple(map(self._with_doubt, ranking(self._trials_so_far(complete))))
         found = SearchResult(
             objective=plan.goal,
             setting=plan.given,
@@ -174,3 +179,7 @@ class Stages:
         if found.best is not None and found.best.effort.final:
             return replace(found, command=compare_command(found.best, evaluator, plan.asked))
         return found
+
+
+def _is_answer(trial: Trial) -> bool:
+    return trial.acceptable and trial.effort.final

@@ -47,7 +47,7 @@ def adjust_timeouts(evaluator: Evaluator, index: int, seed: int) -> bool:
     elif evaluator.candidates[index].lengthened:  # shorter ones bring the elections back
         return False
     for one in reversed(steps) if evaluator.objective.metric in DOWNTIMES else steps[:1]:
-        (noise,) = evaluator.with_noise([one], seed)
+        (noise,) = evaluator.with_noise({index: one}, seed)
         if not noise.elections or noise.noisy.valid is False:  # a violation must show
             evaluator.replace(index, one)
             evaluator.noise[index] = noise
