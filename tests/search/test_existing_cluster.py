@@ -4,7 +4,7 @@ import pytest
 
 from concur import BadInput, ProtocolSearch, Situation, compare
 from concur.comparison.setting import setting
-from concur.comparison.summary import failure
+from concur.comparison.summary import failure, own_clients
 from concur.faults.catalogue import Pause, SlowDisk
 from concur.faults.schedule import Schedule
 from concur.search.recommendation import answer
@@ -82,7 +82,8 @@ def test_a_repeated_region_and_a_function_get_notes():
 
 def test_the_loss_of_a_follower_names_the_clients_that_it_affects():
     found = compare("etcd", network="wan-3", replicas=3, lose="tokyo", jobs=1, **QUIET)
-    assert "only for clients in tokyo, whose deadline" in failure(found.rows[0], "")
+    assert "only for clients in tokyo." in failure(found.rows[0], "")
+    assert "(deadline_s)" in own_clients(found.rows[0])[-1]
 
 
 def test_a_quick_answer_states_its_outage_and_its_limits(tmp_path):

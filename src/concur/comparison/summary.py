@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from concur._internal.plural import counted, listed
 from concur.comparison.capacity import FULL, HEADROOM_MAX, Bottleneck, tightest
+from concur.comparison.failure_tables import outage_notes
 from concur.comparison.formatting import figure, names
 from concur.comparison.losses import FROM_WORKLOAD, Loss, high, percentile_of, worst_loss
 from concur.comparison.results import Row, values_of
@@ -80,10 +81,7 @@ def _affected(row: Row, loss: Loss | None) -> str:
     down = {region for region, kinds in outages if any(kinds.values())}
     if not down or down == {region for region, _ in outages}:
         return ""
-    text = f", but only for clients in {listed(sorted(down))}"
-    if row.product and loss:
-        text += ", whose deadline (deadline_s) sets how long they wait for a silent server"
-    return text
+    return f", but only for clients in {listed(sorted(down))}"
 
 
 def failure_sentence(row: Row, option: str) -> str:
@@ -127,10 +125,13 @@ def own_clients(row: Row) -> list[str]:
     loss, outages_s = worst_failure(row)
     seen = loss or row
     if not outages_s or seen.longest_wait_s is None:
-        return []
+        return outage_notes(row)
     failed = counted(seen.failed_requests or 0, "failed request")
     wait = f"a longest wait of {figure(seen.longest_wait_s)} s"
-    return [f"Your clients, in the worst failure of {row.protocol}: {failed}, and {wait}."]
+    return [
+        f"Your clients, in the worst failure of {row.protocol}: {failed}, and {wait}.",
+        *outage_notes(row),
+    ]
 
 
 def without_probes(rows: Sequence[Row]) -> list[str]:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from concur._internal.drawing.palette import INK, MUTED, looks
 from concur.comparison.bills import bill_tables
-from concur.comparison.failure_tables import Table
+from concur.comparison.failure_tables import Table, outage_notes
 from concur.comparison.formatting import figure
 from concur.comparison.report import markup
 from concur.comparison.report.charts import for_notebook
@@ -93,7 +93,7 @@ def _decision(found: SearchResult) -> str:
     is_sure = words.verb(found) == "Run" and set(found.verdicts.values()) <= {"met"}
     kind = "bad" if alerts else "good" if is_sure else "unknown"
     alerts += memory_only([best.row])
-    more = [*words.requirements(found, best), *words.settings(found, best)]
+    more = [*words.requirements(found, best), *words.settings(found, best), *outage_notes(best.row)]
     remarks = *words.summary(found, best), *words.failures(found, best)
     more += [line for line in remarks if line.startswith("Warning")]
     return markup.decision(words.answer(found, best), kind, alerts, chart, more)

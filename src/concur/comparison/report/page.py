@@ -13,7 +13,7 @@ from concur._internal.output import write_whole
 from concur._internal.plural import listed
 from concur.comparison import conditions, summary
 from concur.comparison.bills import bill_tables
-from concur.comparison.failure_tables import Table, failure_tables, guarantee_tables
+from concur.comparison.failure_tables import Table, failure_tables, guarantee_tables, outage_notes
 from concur.comparison.findings import (
     failures,
     favours_near_clients,
@@ -106,7 +106,8 @@ def _decision(found: Results) -> str:
     kind = {True: "good", False: "bad", "unknown": "unknown"}[found.valid]
     alerts = [*violations(found), *summary.memory_only(charts.drawable(found))]
     chart = decision.drawing(found)
-    return markup.decision(decision.answer(found), kind, alerts, chart, failures(found))
+    notes = [f"{row.protocol}: {note}" for row in found.rows for note in outage_notes(row)]
+    return markup.decision(decision.answer(found), kind, alerts, chart, [*failures(found), *notes])
 
 
 def _findings(found: Results) -> str:
