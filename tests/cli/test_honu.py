@@ -221,3 +221,30 @@ def test_accept_forgets_that_an_address_has_answered(tmp_path):
     concur("honu", "accept", str(tmp_path), "localhost:7201")
     with honu.open(tmp_path) as db:
         assert db._store.step(answered_seeds) == ()
+
+
+def test_list_pages_through_keys_in_both_directions(data):
+    for key in ("a", "u/1", "u/2", "u/3"):
+        concur("honu", "put", data, key, "v")
+    assert concur("honu", "list", data).stdout == "a\nu/1\nu/2\nu/3\n"
+    page = "honu", "list", data, "u/", "--limit", "2"
+    for options, keys, bound in [
+        ([], ["u/1", "u/2"], "u/3"),
+        (["--start", "u/3"], ["u/3"], None),
+        (["--reverse"], ["u/3", "u/2"], "u/2"),
+        (["--reverse", "--stop", "u/2"], ["u/1"], None),
+        (["--namespace", "other"], [], None),
+    ]:
+        found = concur_json(*page, *options)
+        assert (found["keys"], found["next"]) == (keys, bound)
+    assert "--limit" in refused("honu", "list", data, "--limit", "0")
+
+
+def test_list_escapes_keys_and_needs_no_merge_function(tmp_path):
+    key = "two\nlines\x1b[2J"
+    with honu.open(tmp_path, conflicts="siblings") as db:
+        db.put(key, b"1")
+        db.put(key, b"2", seen=[])
+        assert len(db.siblings(key)) == 2
+    assert concur("honu", "list", str(tmp_path)).stdout == "two\\nlines\\x1b[2J\n"
+    assert concur_json("honu", "list", str(tmp_path))["keys"] == [key]

@@ -63,7 +63,7 @@ MODULES = {
     "admin backup": "concur.cli.cluster.backup",
     "honu": "concur.cli.honu.commands",
     "honu serve": "concur.cli.honu.serve",
-    **_each("honu", "get put delete history lost status", "concur.cli.honu.commands"),
+    **_each("honu", "get put delete list history lost status", "concur.cli.honu.commands"),
     **_each("honu", "accept rejoin backup remove", "concur.cli.honu.commands"),
 }
 """The module of each command, in the order of `--help`.
@@ -72,7 +72,12 @@ It has a function named after the command's last word, and examples in `WORD_EXA
 `EXAMPLES`. Its `COMMON` names the parameters that help shows first. It is imported
 only when the command runs, or its help is shown.
 """
-FUNCTIONS = {"list": "list_protocols", "import": "import_data", "test": "run_tests"}
+FUNCTIONS = {
+    "list": "list_protocols",
+    "import": "import_data",
+    "test": "run_tests",
+    "honu list": "list_keys",
+}
 """The functions of the commands whose names Python or pytest has taken."""
 GROUPS = {
     "admin": "Send admin commands to a running cluster.",

@@ -6,8 +6,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Set
 from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
-from typing import TypeVar
+from typing import TypeVar, cast
 
+from concur.honu.tail import View
 from concur.parts.engine import Row, Table
 from concur.protocols.honu.records import Records
 from concur.protocols.honu.settings import Settings
@@ -40,6 +41,10 @@ class Access(ABC):
 
     @abstractmethod
     def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]: ...
+
+    def scan_reverse(self, start: bytes, stop: bytes, limit: int) -> list[Row]:
+        """Return the last `limit` rows with `start <= key < stop`, in descending order."""
+        return self.view(lambda table: cast(View, table).scan(start, stop, limit, reverse=True))
 
     @abstractmethod
     def read(self, work: Callable[[Records], T]) -> T: ...

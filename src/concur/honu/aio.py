@@ -126,11 +126,19 @@ class AsyncNamespace:
     mark = _threaded(Namespace.mark)
 
     async def iter(
-        self, prefix: str = "", *, ticket: Ticket | None = None, timeout_s: float = TICKET_TIMEOUT_S
+        self,
+        prefix: str = "",
+        *,
+        start: str | None = None,
+        stop: str | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
+        ticket: Ticket | None = None,
+        timeout_s: float = TICKET_TIMEOUT_S,
     ) -> AsyncIterator[tuple[str, bytes]]:
         """See `Namespace.iter`. Use it with `async for`."""
         name = qualify(prefix, self._keys._name)
-        pages = self._keys._pages(name)
+        pages = self._keys._pages(name, start, stop, limit, reverse)
         if ticket is not None:
             await self._await(ticket, name, timeout_s, is_prefix=True)
         while (page := await asyncio.to_thread(lambda: next(pages, None))) is not None:

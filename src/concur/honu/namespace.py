@@ -10,12 +10,13 @@ from concur._internal.hooks import hook
 from concur.errors import BadInput, between, whole
 from concur.honu.access import Access
 from concur.honu.errors import TicketTimeout
+from concur.honu.iteration import Range
 from concur.honu.policies import Policies, qualified
 from concur.honu.watch import TIMEOUT_S_MAX, Watch
 from concur.protocols.honu.history import get_at, history, mark
 from concur.protocols.honu.incarnations import actor, with_losses
 from concur.protocols.honu.losses import LostWrite, losses
-from concur.protocols.honu.records import Records, get, items, resolve
+from concur.protocols.honu.records import Records, get, resolve
 from concur.protocols.honu.tickets import Ticket
 from concur.protocols.honu.versions import KEY_BYTES_MAX, Revision, Version, current, qualify
 
@@ -23,9 +24,6 @@ C = TypeVar("C", bound=crdts.Crdt)
 VersionId: TypeAlias = Version | tuple[int, str]
 
 TICKET_TIMEOUT_S = 5.0
-PAGE_KEYS_MAX = 256
-PAGE_BYTES = 1 << 20
-"""Iteration sizes each page to about this, judging by a value of the page before."""
 
 
 class Namespace:
@@ -85,7 +83,15 @@ class Namespace:
         return row and (row[row[0] :] if row[0] else resolve(name, row, self._merge))
 
     def iter(
-        self, prefix: str = "", *, ticket: Ticket | None = None, timeout_s: float = TICKET_TIMEOUT_S
+        self,
+        prefix: str = "",
+        *,
+        start: str | None = None,
+        stop: str | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
+        ticket: Ticket | None = None,
+        timeout_s: float = TICKET_TIMEOUT_S,
     ) -> Iterator[tuple[str, bytes]]:
         """Iterate over the keys that start with `prefix` and their values, in UTF-8 order.
 
@@ -97,13 +103,32 @@ class Namespace:
         ----------
         prefix : str
             The start of the keys; by default all keys of the namespace.
+        start, stop : str, optional
+            Only keys with `start <= key < stop`, in either direction. Both are whole keys, which
+            need not exist. To begin after a key, append `chr(0)` to it.
+        limit : int, optional
+            The most keys to yield.
+        reverse : bool
+            Whether to begin with the greatest key.
         ticket, timeout_s
             As for `get`.
+
+        Examples
+        --------
+        >>> import tempfile
+        >>> from concur import honu
+        >>> with tempfile.TemporaryDirectory() as path, honu.open(path) as db:
+        ...     ticket = db.batch({"a": b"1", "b": b"2", "c": b"3", "d": b"4"})
+        ...     list(db.iter(start="b", limit=2))
+        ...     list(db.iter(stop="c", reverse=True))
+        [('b', b'2'), ('c', b'3')]
+        [('b', b'2'), ('a', b'1')]
         """
         name = qualify(prefix, self._name)
+        pages = self._pages(name, start, stop, limit, reverse)
         if ticket is not None:
             self._await(ticket, name, timeout_s, is_prefix=True)
-        return chain.from_iterable(self._pages(name))
+        return chain.from_iterable(pages)
 
     def put(
         self,
@@ -389,16 +414,15 @@ class Namespace:
             raise BadInput(f"writes of type {type(writes).__name__}: expected a mapping")
         return [qualified(key, self._name) for key in writes]
 
-    def _pages(self, prefix: bytes) -> Iterator[list[tuple[str, bytes]]]:
-        store, after, limit = self._store, None, 16
-        while True:
-            with store.read_lock:
-                page, after = items(store, prefix, after, limit, self._merge)
-            yield page
-            if after is None:
-                return
-            value_bytes = len(page[-1][1]) if page else 0
-            limit = min(4 * limit, PAGE_KEYS_MAX, PAGE_BYTES // (value_bytes + 1) + 1)
+    def _pages(
+        self,
+        prefix: bytes,
+        start: str | None = None,
+        stop: str | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
+    ) -> Iterator[list[tuple[str, bytes]]]:
+        return Range.of(prefix, start, stop, limit, reverse).pages(self._store, self._merge)
 
     def _await(
         self, ticket: Ticket, name: bytes | list[bytes], timeout_s: float, is_prefix: bool = False

@@ -113,12 +113,17 @@ class Store(Access):
             row = tail.find(key) if key in tail.writes else tail.pages.get(key)
             return row or tail.confirm(key, row)
 
-    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
+    def scan(
+        self, start: bytes, stop: bytes | None, limit: int, reverse: bool = False
+    ) -> list[Row]:
         """Return the first `limit` committed rows with `start <= key < stop`. Raises Damaged."""
         with self.read_lock:
             if self.shared:
                 self.follow()
-            return self.table.scan(start, stop, limit)
+            return self.table.scan(start, stop, limit, reverse)
+
+    def scan_reverse(self, start: bytes, stop: bytes, limit: int) -> list[Row]:
+        return self.scan(start, stop, limit, reverse=True)
 
     def follow(self) -> None:
         """Apply what other processes have committed, and forget what another one has folded."""

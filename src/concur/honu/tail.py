@@ -56,13 +56,15 @@ class _SortedKeys:
         self._sorted: dict[int, list[bytes]] = defaultdict(list)
         self._added: dict[int, list[bytes]] = defaultdict(list)
 
-    def between(self, rows: dict[bytes, Any], start: bytes, stop: bytes, limit: int) -> list[bytes]:
-        """Return the first `limit` keys of `rows` with `start <= key < stop`."""
+    def between(
+        self, rows: dict[bytes, Any], start: bytes, stop: bytes, limit: int, reverse: bool
+    ) -> list[bytes]:
+        """Return the first `limit` keys of `rows` with `start <= key < stop`, in either order."""
         for key in islice(reversed(rows), len(rows) - self._count):
             self._added[key[0]].append(key)
         self._count = len(rows)
-        found = []
-        for kind, added in sorted(self._added.items()):
+        found: list[bytes] = []
+        for kind, added in sorted(self._added.items(), reverse=reverse):
             if start[:1] <= bytes([kind]) < stop:
                 keys = self._sorted[kind]
                 if len(added) * INSERTION_RATIO < len(keys):
@@ -72,9 +74,17 @@ class _SortedKeys:
                     keys += added
                     keys.sort()
                 added.clear()
-                first = bisect_left(keys, start)
-                found += keys[first : min(first + limit, bisect_left(keys, stop))]
+                low, high = bisect_left(keys, start), bisect_left(keys, stop)
+                if reverse:
+                    found += reversed(keys[max(low, high - limit) : high])
+                else:
+                    found += keys[low : min(low + limit, high)]
         return found[:limit]
+
+
+def _through(last: bytes, start: bytes, stop: bytes, reverse: bool) -> tuple[bytes, bytes]:
+    """Return the part of a range that a scan has covered once it has read the key `last`."""
+    return (last, stop) if reverse else (start, last + b"\0")
 
 
 class Layer:
@@ -88,7 +98,7 @@ class Layer:
         self,
         pages: Pages,
         find: Callable[[bytes], bytes | None],
-        range: Callable[[bytes, bytes, int], list[Row]],
+        range: Callable[[bytes, bytes, int, bool], list[Row]],
     ) -> None:
         self.pages = pages
         self._find_below, self._range_below = find, range
@@ -111,16 +121,19 @@ class Layer:
             self._require_whole(key, key + b"\0", [])
         return row
 
-    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
+    def scan(
+        self, start: bytes, stop: bytes | None, limit: int, reverse: bool = False
+    ) -> list[Row]:
         with self.lock:
             root = self.pages.root
             stop = END if stop is None else stop
-            rows = self.range(start, stop, limit)
+            rows = self.range(start, stop, limit, reverse)
             if self.pages.root is not root:  # the gaps that the scan has met may be forgotten
-                return self.scan(start, stop, limit)
+                return self.scan(start, stop, limit, reverse)
             if self.pages.had_losses:
-                end = rows[-1][0] if rows and len(rows) == limit else stop
-                self._require_whole(start, end, rows)
+                if rows and len(rows) == limit:
+                    start, stop = (rows[-1][0], stop) if reverse else (start, rows[-1][0])
+                self._require_whole(start, stop, rows)
             return rows
 
     def _require_whole(self, start: bytes, stop: bytes, intact: list[Row]) -> None:
@@ -145,20 +158,26 @@ class Layer:
         row = self.writes[key]
         return derive(key, row, self._find_below) if type(row) is int else row
 
-    def range(self, start: bytes, stop: bytes, limit: int) -> list[Row]:
+    def range(self, start: bytes, stop: bytes, limit: int, reverse: bool = False) -> list[Row]:
         found: list[Row] = []
         page = limit
-        while True:
-            rows = self._range_below(start, stop, page)
-            end = rows[-1][0] + b"\0" if rows and len(rows) == page else stop
-            if keys := self._keys(start, end, page + 1):
-                end = keys.pop() if len(keys) > page else end
-                merged = dict(rows[: bisect_left(rows, (end,))]) | {k: self.find(k) for k in keys}
-                rows = [(key, row) for key in sorted(merged) if (row := merged[key]) is not None]
+        while len(found) < limit and start < stop:
+            # Both sides are complete only as far as the page that ends first.
+            rows = self._range_below(start, stop, page, reverse)
+            low, high = start, stop
+            if len(rows) == page:
+                low, high = _through(rows[-1][0], low, high, reverse)
+            if keys := self._keys(low, high, page, reverse):
+                if len(keys) == page:
+                    low, high = _through(keys[-1], low, high, reverse)
+                    rows = [row for row in rows if low <= row[0] < high]
+                merged = dict(rows) | {key: self.find(key) for key in keys}
+                keys = sorted(merged, reverse=reverse)
+                rows = [(key, row) for key in keys if (row := merged[key]) is not None]
             found += rows
-            if len(found) >= limit or end >= stop:
-                return found[:limit]
-            start, page = end, max(limit, PAGE_ROWS)  # deletes have shortened the page
+            start, stop = (start, low) if reverse else (high, stop)
+            page = max(limit, min(2 * page, PAGE_ROWS))  # deletes have shortened the page
+        return found[:limit]
 
     def intact(self, start: bytes, stop: bytes, page: int = PAGE_ROWS) -> Iterator[Row]:
         """Yield the rows of a range that are not lost. The lock is free between two pages."""
@@ -170,10 +189,10 @@ class Layer:
             yield from rows
             start = rows[-1][0] + b"\0"
 
-    def _keys(self, start: bytes, stop: bytes, limit: int) -> list[bytes]:
+    def _keys(self, start: bytes, stop: bytes, limit: int, reverse: bool) -> list[bytes]:
         index = self._index or _SortedKeys()
         self._index = None  # a signal may interrupt the update, or scan meanwhile
-        found = index.between(self.writes, start, stop, limit)
+        found = index.between(self.writes, start, stop, limit, reverse)
         self._index = index
         return found
 

@@ -58,6 +58,19 @@ DELETE_EXAMPLES = """Example:
 
 concur honu delete data users/ann"""
 
+LIST_EXAMPLES = """Examples:
+
+concur honu list data users/
+
+concur honu list data users/ --start users/bob --limit 100
+
+concur honu list data orders/ --reverse --limit 10
+
+With --json, keys are exact, and next is the --start of the next page (with --reverse, its --stop),
+or null on the last page.
+
+Exit status: 0, even if no key matches, 2 for bad input, 3 if the ticket timed out."""
+
 HISTORY_EXAMPLES = """Example:
 
 concur honu history data users/ann --limit 10
@@ -178,6 +191,39 @@ def delete(at: Location, wait: Wait, json: bool = JSON) -> None:
     with _open(at.directory, writes=True) as db:
         written = db.namespace(at.namespace).delete(at.key, **after)
     _print_ticket(written.encode(), json)
+
+
+def list_keys(
+    directory: Path = DIRECTORY,
+    prefix: str = argument("The start of the keys.", default=""),
+    namespace: str = NAMESPACE,
+    start: str | None = option("List only this key and greater ones.", "KEY"),
+    stop: str | None = option("List only keys less than this one.", "KEY"),
+    limit: int | None = option("The most keys to list."),
+    reverse: bool = option("Begin with the greatest key.", default=False),
+    *,
+    wait: Wait,
+    json: bool = JSON,
+) -> None:
+    """List keys in order, one to a line, with control characters escaped."""
+    from concur.cli.honu.control import opened
+
+    if limit is not None:
+        whole("--limit", limit, 1, 2**31)
+    after = wait.arguments()
+    with opened(directory, values=False) as db:
+        pairs = db.namespace(namespace).iter(
+            prefix, start=start, stop=stop, limit=limit and limit + 1, reverse=reverse, **after
+        )
+        found = [key for key, _ in pairs]  # a slow pager must not keep the database open
+    keys, bound = found[:limit], None
+    if len(found) > len(keys):
+        bound = keys[-1] if reverse else found[-1]
+    if json:
+        print_json({"keys": keys, "next": bound})
+    else:
+        for key in keys:
+            print(plain(key))
 
 
 def history(

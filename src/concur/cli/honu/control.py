@@ -21,8 +21,13 @@ from concur.honu.sharing.handle import Handle
 
 
 @contextmanager
-def opened(path: Path, writes: bool = False, creates: bool = False) -> Iterator[Database]:
-    """Yield the database at `path`. A timeout ends the command; other errors become BadInput."""
+def opened(
+    path: Path, writes: bool = False, creates: bool = False, values: bool = True
+) -> Iterator[Database]:
+    """Yield the database at `path`. A timeout ends the command; other errors become BadInput.
+
+    Without `values`, siblings read as empty, so that their keys need no merge function.
+    """
     # Ctrl-Z waits for the close, since a command that stops with a lock stalls the application.
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTSTP})
     try:
@@ -32,7 +37,8 @@ def opened(path: Path, writes: bool = False, creates: bool = False) -> Iterator[
             raise BadInput(f"{path}: holds no Honu database; `put` and `serve` create one")
         wanted = Wanted(path.absolute(), Policies(None, None, None, None, False), {})
         handle = _Command(wanted, Rank.COMMAND if writes else Rank.READER)
-        with Database(handle, wanted.policies) as db:
+        policies = Policies(None, None, None, None if values else lambda siblings: b"", False)
+        with Database(handle, policies) as db:
             yield db
         if is_new:
             warn(f"created a new database in {str(path)!r}")

@@ -106,20 +106,23 @@ class Pages:
         at = bisect_right(keys, key)
         return values[at - 1] if at and keys[at - 1] == key else None
 
-    def scan(self, start: bytes, stop: bytes, limit: int) -> list[Row]:
-        """Return the first `limit` rows with `start <= key < stop`."""
+    def scan(self, start: bytes, stop: bytes, limit: int, reverse: bool = False) -> list[Row]:
+        """Return the first `limit` rows with `start <= key < stop`, in either order."""
         found: list[Row] = []
         try:
-            for first, hash in self._walk(start, stop):
+            for first, hash in self._walk(start, stop, reverse):
                 _, keys, values = decode(self._leaves.get(hash) or self._load(0, first, hash))
+                if keys and (first < start or keys[-1] >= stop):
+                    within = slice(bisect_left(keys, start), bisect_left(keys, stop))
+                    keys, values = keys[within], values[within]
+                if reverse:
+                    keys, values = keys[::-1], values[::-1]
                 found += zip(keys, values)  # noqa: B905  (the keyword makes a scan slower)
-                if first < start:
-                    del found[: bisect_left(keys, start)]
                 if len(found) >= limit:
                     break
         except _Outdated:
-            return self.scan(start, stop, limit)
-        return found[: min(limit, bisect_left(found, (stop,)))]
+            return self.scan(start, stop, limit, reverse)
+        return found[:limit]
 
     def verify(self) -> None:
         """Read every page, while nothing folds. Raises StorageError if one cannot be restored."""
@@ -148,24 +151,28 @@ class Pages:
         """Return the first key of the leaf that begins next after a key, or b"" at the end."""
         return next((first for first, _ in self._walk(after, END) if first > after), b"")
 
-    def _walk(self, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def _walk(
+        self, start: bytes, stop: bytes, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
         """Yield the first key and the hash of each leaf that may have rows in a range."""
-        for kind, top in self.root.trees.items():
+        trees = self.root.trees.items()
+        for kind, top in reversed(trees) if reverse else trees:
             if top.first < stop and (not start or start[0] <= kind):
-                yield from self._descend(*top, start, stop)
+                yield from self._descend(*top, start, stop, reverse)
 
     def _descend(
-        self, level: int, first: bytes, hash: bytes, start: bytes, stop: bytes
+        self, level: int, first: bytes, hash: bytes, start: bytes, stop: bytes, reverse: bool
     ) -> Iterator[tuple[bytes, bytes]]:
         if not level:
             yield first, hash
             return
         _, keys, hashes = self._page(level, first, hash)
-        for at in range(bisect_right(keys, start, 1) - 1, bisect_left(keys, stop)):
+        children = range(bisect_right(keys, start, 1) - 1, bisect_left(keys, stop))
+        for at in reversed(children) if reverse else children:
             if level == 1:
                 yield keys[at], hashes[at]
             else:
-                yield from self._descend(level - 1, keys[at], hashes[at], start, stop)
+                yield from self._descend(level - 1, keys[at], hashes[at], start, stop, reverse)
 
     def _page(self, level: int, first: bytes, hash: bytes) -> Page:
         if not level:
