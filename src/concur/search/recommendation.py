@@ -75,7 +75,7 @@ def answer(found: SearchResult, best: Trial) -> str:
     failure = plain.failure_sentence(best.row, "--survive")
     if (verdict := found.verdicts.get(SURVIVE, "met")) != "met" and not _has_one_trial(found, best):
         failure = f"Its recovery from a loss is {verdict}."
-    return f"{verb(found)} {name(best)}; {value}{_worst_leader(best)}. {failure}"
+    return f"{verb(found)} {name(best)}; {value}{_assumed_leader(found, best)}. {failure}"
 
 
 def _has_one_trial(found: SearchResult, best: Trial) -> bool:
@@ -83,12 +83,14 @@ def _has_one_trial(found: SearchResult, best: Trial) -> bool:
     return found.provisional and bool(best.row.losses)
 
 
-def _worst_leader(best: Trial) -> str:
+def _assumed_leader(found: SearchResult, best: Trial) -> str:
     """Return a clause on the leader that a product's figures assume, or ""."""
     regions = best.deployment.regions
     if not best.row.product or len(set(regions)) == 1:
         return ""
-    return f", with the leader in {regions[0]}, its worst place by estimate"
+    text = f", with the leader in {regions[0]}"
+    is_given = found.setting.leader or "leader=" in best.deployment.family
+    return text if is_given else f"{text}, its worst place by estimate"
 
 
 def opening(found: SearchResult, best: Trial) -> list[str]:
@@ -110,7 +112,7 @@ def opening(found: SearchResult, best: Trial) -> list[str]:
         assumed.append("for headroom, the server's measured costs")
     if best.deployment.protocol.get_params().get("reads") == "lease":
         assumed.append("bounded clock drift")
-    latency = f"{plain.latency(best.row).removesuffix('.')}{_worst_leader(best)}."
+    latency = f"{plain.latency(best.row).removesuffix('.')}{_assumed_leader(found, best)}."
     return [
         f"{verb(found)} {name(best)}.", latency, failure, room,
         plain.assumed(found.setting, *assumed), *cost_line(best.row, found.setting.prices),
