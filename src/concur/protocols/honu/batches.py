@@ -2,11 +2,16 @@
 
 A batch travels with all its own writes, including those that its sender has replaced since. The
 receiver therefore needs no other batch to make it whole, however many overlap with it.
+
+The receiver cannot tell from versions alone whether such a write lost a conflict: a key that is
+written after its tombstone was collected names no ancestor. A batch therefore says whether it has
+had a rival. If it has not, each write that its sender no longer holds is *superseded*, not lost.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from concur.messages import encode
 from concur.parts.engine import Table, walk
@@ -16,6 +21,8 @@ BATCH_BYTES_MAX = 4 << 20
 """Bytes of values in an atomic batch."""
 BATCH_KEYS_MAX = 1 << 16
 """Keys in an atomic batch. It keeps their names and versions far below the size of a parcel."""
+SUPERSEDED = b"0"
+"""In the `c` row of a write that is current only until its successor arrives."""
 
 
 class Batch(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -28,6 +35,11 @@ class Batch(msgspec.Struct, frozen=True, array_like=True, gc=False):
     writes: tuple[tuple[Key, Revision], ...]
     collected: tuple[Key, ...] = ()
     withheld: tuple[Key, ...] = ()
+
+    @property
+    def had_rival(self) -> bool:
+        """Whether any write is known to have lost a conflict. All writes carry the flag."""
+        return any(write.lost for _, write in self.writes)
 
 
 _batch = msgspec.msgpack.Decoder(Batch).decode
@@ -57,16 +69,34 @@ def completed(table: Table, batch: Batch) -> Batch:
     )
 
 
-def keep(table: Table, batch: Batch) -> None:
+def keep(table: Table, batch: Batch, superseded: Container[Version] = ()) -> None:
     """Store `batch` if any of its writes is current, together with its parts stored so far."""
     batch = completed(table, batch)
     name, writes = name_of(batch.writes[0][1].version), batch.writes
-    held = [key for key, each in writes if each.version.dot in dots(current(table, key))]
-    for key in held:
-        table.put(b"c" + name + key, b"1")
+    held = [(key, each) for key, each in writes if each.version.dot in dots(current(table, key))]
+    for key, each in held:
+        table.put(b"c" + name + key, SUPERSEDED if each.version in superseded else b"1")
     if held:
+        stored = load(table, writes[0][1].version)
         table.delete(b"c" + name)
-        table.put(b"b" + name, encode(batch))
+        table.put(b"b" + name, encode(_with_rival(batch) if stored and stored.had_rival else batch))
+
+
+def arrived_superseded(table: Table, key: bytes, version: Version) -> bool:
+    """Return whether the current `version` of `key` came only to make its batch whole."""
+    return bool(version.batch) and table.get(b"c" + name_of(version) + key) == SUPERSEDED
+
+
+def note_rival(table: Table, version: Version) -> None:
+    """Record that `version` has lost a conflict in its batch, if that is still stored."""
+    if (batch := load(table, version)) and not batch.had_rival:
+        table.put(b"b" + name_of(version), encode(_with_rival(batch)))
+
+
+def _with_rival(batch: Batch) -> Batch:
+    # Flagging all writes rewrites a batch once at most, and reaches sites that hold only a part.
+    writes = [(key, replace(write, lost=True)) for key, write in batch.writes]
+    return replace(batch, writes=tuple(writes))
 
 
 def release(table: Table, key: bytes, replaced: Sequence[Revision]) -> None:

@@ -239,6 +239,7 @@ class Members(Following):
                     self._announce(key, min(seen, key=lambda each: each.version.tombstone).version)
             elif ignored := [each for each in seen if covers(skipped, each.version.dot)]:
                 self._merge(key, ignored, {}, {}, now_ns)
+                self._note_rivals()
         for peer, cursor in self.followed():  # a cursor may have passed versions beyond `known`
             recheck = (*subtract(list(cursor.recheck), [gap]), gap)
             self.save_cursor(peer, replace(cursor, recheck=recheck))

@@ -1,12 +1,22 @@
 """The part of the record layer that merges a peer's versions with the current ones."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
+from functools import cached_property
 
 from msgspec.structs import replace
 
 from concur.messages import decode, encode
 from concur.parts.engine import prefix_end
-from concur.protocols.honu.batches import Batch, completed, keep, load, name_of, release
+from concur.protocols.honu.batches import (
+    Batch,
+    arrived_superseded,
+    completed,
+    keep,
+    load,
+    name_of,
+    note_rival,
+    release,
+)
 from concur.protocols.honu.feed import Feed, read_row
 from concur.protocols.honu.forks import NO_DOUBTS, Doubts, doubtful, is_reused
 from concur.protocols.honu.history import archive, archived, is_marked, keep_discarded
@@ -50,6 +60,13 @@ class Merging(Feed):
     discarded: tuple[bytes, ...] = ()
     """The keys of which the last `apply` dropped a live version that nothing has replaced."""
     _has_dropped = True
+    _superseded: Set[Version] = frozenset()
+    """During `apply`, the versions that give way without a conflict, whatever contexts say."""
+
+    @cached_property
+    def _losers(self) -> dict[bytes, Version]:
+        """The versions that have lost since `_note_rivals`, by the name of their batch."""
+        return {}
 
     def apply(
         self,
@@ -67,6 +84,10 @@ class Merging(Feed):
         ours, theirs = dict(self.known()), dict(peer_known)
         arrived, self.discarded = [], ()
         self._has_dropped = bool(self.table.scan(DROPPED, prefix_end(DROPPED), 1))
+        offers = list(offers)
+        self._superseded = (
+            self._find_superseded(batches, dict(offers), theirs) if batches else set()
+        )
         beaten = {each for batch in batches for each in self._beaten(batch, ours, now_ns)}
         if beaten:  # like any version that this store has seen replaced
             offers = [
@@ -82,8 +103,44 @@ class Merging(Feed):
             for each in self._merge(key, offered, ours, theirs, now_ns, doubts):
                 arrived.append((key, each))
         for batch in batches:
-            keep(self.table, batch)
+            keep(self.table, batch, self._superseded)
+        self._superseded = frozenset()
+        self._note_rivals()
         return arrived
+
+    def _note_rivals(self) -> None:
+        while self._losers:
+            note_rival(self.table, self._losers.popitem()[1])
+
+    def _find_superseded(
+        self,
+        batches: Sequence[Batch],
+        offers: Mapping[bytes, Sequence[Revision]],
+        theirs: Mapping[str, int],
+    ) -> set[Version]:
+        """Return the superseded writes of `batches`, and the tombstones that their writes follow.
+
+        As with an offer, a tombstone that the peer has seen counts as collected there.
+        """
+        found = set()
+        for batch in batches:
+            had_rival = batch.had_rival
+            for key, write in batch.writes:
+                dot = write.version.dot
+                if not had_rival and covers(theirs, dot) and dot not in dots(offers.get(key, ())):
+                    found.add(write.version)
+                for old in [each.version for each in current(self.table, key)]:
+                    is_earlier = old.counter < write.version.counter
+                    if old.tombstone and is_earlier and covers(theirs, old.dot):
+                        found.add(old)
+        return found
+
+    def _is_superseded(self, key: bytes, version: Version, winners: Sequence[Revision]) -> bool:
+        return (
+            any(winner.version.supersedes(version.dot) for winner in winners)
+            or version in self._superseded
+            or arrived_superseded(self.table, key, version)
+        )
 
     def _beaten(self, batch: Batch, ours: Mapping[str, int], now_ns: int) -> list[Dot]:
         """Retire the new writes of `batch` that lose to a collected delete of another batch.
@@ -184,7 +241,7 @@ class Merging(Feed):
                     self._discard(key, each, offered, now_ns, may_return=False)
             elif each not in winners and archived(self.table, key, each.version.id) is None:
                 collected = each.version.tombstone and each not in valid + new
-                follows = any(winner.version.supersedes(each.version.dot) for winner in winners)
+                follows = self._is_superseded(key, each.version, winners)
                 lost = bool(winners) and not follows and not collected
                 self._retire(key, each, now_ns, lost)
                 if lost:
@@ -218,6 +275,8 @@ class Merging(Feed):
     def _count_loss(self, key: bytes, version: Version, now_ns: int) -> None:
         self.save(replace(self.state, conflicts=self.state.conflicts + 1))
         note_loss(self.table, self.state.conflicts, key, version, now_ns)
+        if version.batch:
+            self._losers[name_of(version)] = version
 
     def _discard(
         self,
