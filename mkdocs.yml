@@ -75,6 +75,7 @@ nav:
       - Honu: guides/honu.md
       - Honu in several processes: guides/honu-processes.md
       - Operate Honu sites: guides/honu-sites.md
+      - Encrypt Honu at rest: guides/honu-encryption.md
       - Local clusters: guides/local-clusters.md
       - Deploy a cluster: guides/deploy.md
       - Run in containers: guides/containers.md

@@ -37,7 +37,8 @@ def test_a_crashed_store_is_read_unchanged_and_then_written(tmp_path, archive, e
     check_stored(path, read_only=True)
     assert contents(path) == before
     check_stored(path)
-    assert json.loads((path / "honu.json").read_text())["format"] == 3  # releases refuse over 1
+    is_sealed = (archive, engine) == ("honu-2-crashed", "flat")
+    assert json.loads((path / "honu.json").read_text())["format"] == (5 if is_sealed else 3)
 
 
 def test_stored_evidence_of_damage_forks_and_skew_is_still_understood(tmp_path):

@@ -109,6 +109,9 @@ def test_a_salvage_does_not_take_an_outage_for_damage(open_db, tmp_path, monkeyp
 
 @pytest.mark.parametrize("kind", [Remote, Encrypted])
 def test_the_unencrypted_log_is_reported_until_it_is_accepted(open_db, caplog, monkeypatch, kind):
+    with monkeypatch.context() as patch:  # which creates what release 0.4 did
+        patch.setattr(kind, "accepts_local_log", True)
+        open_db(engine=kind).close()
     open_db(engine=kind).close()
     assert "unencrypted" in caplog.text
     caplog.clear()

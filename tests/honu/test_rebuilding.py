@@ -13,8 +13,9 @@ from concur import BadInput, honu
 from concur.crdts import Counter, ORSet
 from concur.honu.engines.built_in import BuiltIn
 from concur.honu.engines.sqlite import SQLite
+from concur.honu.sealing import KEY_ROWS
 from tests.compat.honu_stores import KINDS, check_stored, extract
-from tests.honu.helpers import DEADLINE_S, ENGINES, contents, flip, overlay
+from tests.honu.helpers import DEADLINE_S, ENGINES, Flat, contents, flip, overlay
 from tests.polling import until
 
 CHANGES = [(os, name) for name in ("rename", "mkdir", "unlink", "rmdir", "fsync", "pwrite")]
@@ -36,6 +37,16 @@ def open_with_hook(path, engine, hook):
         for owner, name in [*CHANGES, (BuiltIn, "commit")]:
             patch.setattr(owner, name, hooked(getattr(owner, name)))
         honu.open(path, engine=KINDS[engine], maintenance_interval_s=None).close()
+
+
+def old_contents(path):
+    """Return what an earlier release reads. It ignores the rows with the log's key."""
+    files = contents(path)
+    files.pop(path / "engine/closed", None)  # `Flat` rewrites it
+    if path / "engine/rows" in files:
+        rows = Flat(path / "engine", True).rows
+        files[path / "engine/rows"] = {k: v for k, v in rows.items() if k not in KEY_ROWS}
+    return files
 
 
 def to_rebuild(folder, archive, engine):
@@ -77,12 +88,11 @@ def test_a_full_disk_at_any_step_loses_nothing(tmp_path, archive, engine):
 
     for steps in itertools.count():
         path = to_rebuild(tmp_path / str(steps), archive, engine)
-        room, before = itertools.count(steps, -1), contents(path)
-        before.pop(path / "engine/closed", None)  # `Flat` rewrites it
+        room, before = itertools.count(steps, -1), old_contents(path)
         with suppress(honu.StorageError):
             open_with_hook(path, engine, fill)
         if b'"format":1' in (path / "honu.json").read_bytes():  # for the earlier release
-            assert before.items() <= contents(path).items()
+            assert before.items() <= old_contents(path).items()
         check_stored(path)
         if next(room) >= 0:
             break

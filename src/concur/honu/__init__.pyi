@@ -10,7 +10,7 @@ from concur.honu.engines.base import Snapshot as Snapshot
 from concur.honu.engines.check import check_engine as check_engine
 from concur.honu.errors import (
     Closed as Closed, Locked as Locked, PeerTimeout as PeerTimeout, StorageError as StorageError,
-    TicketTimeout as TicketTimeout,
+    TicketTimeout as TicketTimeout, WrongKey as WrongKey,
 )  # fmt: skip
 from concur.honu.namespace import Namespace as Namespace
 from concur.honu.peers import Peer as Peer

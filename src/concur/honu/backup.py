@@ -14,7 +14,6 @@ from typing import Any
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.honu.directory import CLOSED, PARTIAL, USED, Directory, expand_home
-from concur.honu.engines import Engine
 from concur.honu.engines.base import failure
 from concur.honu.errors import StorageError
 from concur.honu.rebuild import rows_of, write_store
@@ -33,7 +32,7 @@ def backup(store: Store, path: str | os.PathLike[str], source: Iterator[Any] | N
     store.view(lambda _: None)  # raises Closed before anything is created
 
     def from_view(view: Any) -> bool:
-        return _fill(directory, store.files.kind, view.last_position(), rows_of(view))
+        return _fill(directory, store, view.last_position(), rows_of(view))
 
     try:
         if any(each.exists() and each.samefile(store.path) for each in (target, *target.parents)):
@@ -44,7 +43,7 @@ def backup(store: Store, path: str | os.PathLike[str], source: Iterator[Any] | N
                 raise BadInput(f"{target}: is not empty, expected a new or empty directory")
             try:
                 if source:
-                    is_whole = _fill(directory, store.files.kind, next(source), source)
+                    is_whole = _fill(directory, store, next(source), source)
                 else:
                     is_whole = store.view(from_view)
             except BaseException:
@@ -66,8 +65,9 @@ def backup(store: Store, path: str | os.PathLike[str], source: Iterator[Any] | N
         )
 
 
-def _fill(directory: Directory, kind: type[Engine], head: int, rows: Iterator[Any]) -> bool:
+def _fill(directory: Directory, store: Store, head: int, rows: Iterator[Any]) -> bool:
     """Write the backup, and return whether it has all current values."""
+    kind, sealing = store.files.kind, store.files.sealing
     lost = []
 
     def noting_losses() -> Iterator[Row]:
@@ -76,8 +76,8 @@ def _fill(directory: Directory, kind: type[Engine], head: int, rows: Iterator[An
                 lost.append(key)
             yield key, row
 
-    directory.start_creation(kind.name, PARTIAL)
-    write_store(directory.path, kind, head, noting_losses())
+    directory.start_creation(kind.name, sealing.key_id, PARTIAL)
+    write_store(directory.path, kind, sealing, head, noting_losses())
     directory.mark_backup()
     (directory.path / USED).touch(0o600)
     (directory.path / USED).write_bytes(CLOSED)

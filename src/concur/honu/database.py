@@ -10,6 +10,7 @@ from concur.errors import BadInput, between
 from concur.honu.directory import expand_home
 from concur.honu.engines import Engine
 from concur.honu.errors import PeerTimeout
+from concur.honu.keys import Encryption
 from concur.honu.maintenance import Maintenance
 from concur.honu.namespace import Namespace
 from concur.honu.policies import ByPrefix, Merge, Policies, Prefix
@@ -235,6 +236,8 @@ def open(
     strategy: str | None = None,
     reward: str | None = None,
     read_only: bool = False,
+    encryption_key: bytes | None = None,
+    encrypt_existing: bool = False,
 ) -> Database:
     """Open the database in the directory `path`, or create one.
 
@@ -304,11 +307,19 @@ def open(
     read_only : bool
         Change no file, and refuse writes with BadInput. Use it to inspect a backup, or a database
         that another process has open.
+    encryption_key : bytes, optional
+        32 random bytes with which to encrypt the database's files and its backups. Every process
+        that opens them needs the key. Other sites may have other keys, or none.
+    encrypt_existing : bool
+        Convert a database that is not encrypted yet, with `encryption_key` or else for your own
+        engine. No other process may have it open, and release 0.4 cannot open it afterwards.
 
     Raises
     ------
     Locked
         If another application has the directory open, unless both pass `shared=True`.
+    WrongKey
+        If `encryption_key` is missing, or is not the database's.
     BadInput
         If an option is invalid or contradicts the stored one, or the directory holds other files or
         a newer format, or `listen` is in use.
@@ -368,7 +379,15 @@ def open(
     if maintenance_interval_s != SWEEP_S:
         given["maintenance_interval_s"] = repr(maintenance_interval_s)
     wanted = Wanted(
-        path, policies, given, engine, durable, maintenance_interval_s, options, reconfigure
+        path,
+        policies,
+        given,
+        engine,
+        durable,
+        maintenance_interval_s,
+        options,
+        reconfigure,
+        Encryption(encryption_key, encrypt_existing),
     )
     if read_only:
         return Database(Handle(wanted, Rank.READER), policies)

@@ -25,16 +25,21 @@ from concur.honu.engines.base import RECOVERY, Engine
 from concur.honu.engines.locks import DESCRIPTORS
 from concur.honu.errors import Locked, StorageError
 from concur.honu.log import HEAD, Cursor
-from concur.honu.segments import HASH, PUBLISHED, Published, give_to_owner, unseal
+from concur.honu.segments import HASH, PUBLISHED, Published, give_to_owner, seal, unseal
 
 FORMAT = 3
 """The version of the directory's layout. Stores of formats 1 and 2 both record 1."""
+SEALED_FORMAT = 5
+"""What an encrypted store of the same layout records, so that earlier releases refuse it."""
+KEY_IN_ENGINE = "engine"
 
 MANIFEST = "honu.json"
 DRAFT = "honu.json.new"
 PARTIAL = "honu.json.partial"
 ENGINE = "engine"
 LOG = "log"
+SEALED = "sealed"
+"""An empty file in an encrypted log's folder, for the advice on a lost manifest."""
 BUILDING = "honu.draft"
 NEXT = "honu.next"
 """A rebuilt store passes through these two folders; see `rebuild.py`."""
@@ -65,6 +70,8 @@ class Directory:
         self.path, self.read_only = path, read_only
         self.engine = ""
         self.format = FORMAT
+        self.key_id = ""
+        """Empty without encryption, or else `KEY_IN_ENGINE` or the fingerprint of the key."""
         self._existed = path.exists()
         if self._existed and not path.is_dir():
             raise BadInput(f"{path}: is a file, expected a directory")
@@ -116,12 +123,16 @@ class Directory:
         except ValueError:
             manifest = None
         match manifest:
-            case {"format": int(version)} if version > 1 and version != FORMAT:
+            case {"format": int(version)} if version > 1 and version not in (FORMAT, SEALED_FORMAT):
                 raise BadInput(
-                    f"{self.path}: has format {version}, but this version of Concur reads 1 and "
-                    f"{FORMAT}; upgrade concur-consensus"
+                    f"{self.path}: has format {version}, but this version of Concur reads 1, "
+                    f"{FORMAT} and {SEALED_FORMAT}; upgrade concur-consensus"
                 )
-            case {"format": 1 | 3 as version, "engine": str(engine)} if engine:
+            case {"format": 5, "engine": str(engine), "key": str(key)} if engine and _is_id(key):
+                self.format, self.engine, self.key_id = FORMAT, engine, key
+            case {"format": 1 | 3 as version, "engine": str(engine)} if (
+                engine and "key" not in manifest
+            ):
                 self.format, self.engine = version, engine
             case _:
                 raise BadInput(f"{self.path}: {MANIFEST} is damaged{self._manifest_advice()}")
@@ -131,6 +142,11 @@ class Directory:
         if not (folder := self.path / ENGINE).is_dir():
             return ""
         engine = next((name for name, file in _SIGNS.items() if (folder / file).exists()), "NAME")
+        if (self.path / LOG / SEALED).exists():
+            return (
+                f"; to recover the database, copy {MANIFEST} from a backup, or from a new database "
+                "with the same engine and encryption key"
+            )
         version = FORMAT if (self.path / LOG / HEAD).exists() else 1
         return (
             f'; to recover the database, write {{"format":{version},"engine":"{engine}"}} to '
@@ -147,16 +163,19 @@ class Directory:
         if is_built_in(kind) and len(files) > 1:
             raise torn(self.path, f"it has both {files[0]} and {files[1]}")
 
-    def write_manifest(self, engine: str, file: Path) -> None:
+    def write_manifest(self, engine: str, key_id: str, file: Path) -> None:
+        manifest = {"format": FORMAT, "engine": engine}
+        if key_id:
+            manifest |= {"format": SEALED_FORMAT, "key": key_id}
         file.touch(0o600)
-        file.write_bytes(msgspec.json.encode({"format": FORMAT, "engine": engine}))
+        file.write_bytes(msgspec.json.encode(manifest))
         give_to_owner(file, self.path)
         sync(file, file.parent)
 
-    def start_creation(self, engine: str, draft: str = DRAFT) -> None:
+    def start_creation(self, engine: str, key_id: str, draft: str = DRAFT) -> None:
         """Claim the directory, and remove what an interrupted creation has left."""
-        self.engine = engine
-        self.write_manifest(engine, self.path / draft)
+        self.engine, self.key_id = engine, key_id
+        self.write_manifest(engine, key_id, self.path / draft)
         self._clear()
 
     def finish_creation(self, draft: str = DRAFT) -> None:
@@ -260,6 +279,13 @@ def expand_home(path: str | os.PathLike[str]) -> Path:
         raise BadInput(f"path: {path!r}, expected a directory")
     given = os.fspath(path)
     return Path(given if os.path.exists(given.partition("/")[0]) else os.path.expanduser(given))
+
+
+def _is_id(key_id: str) -> bool:
+    """Return whether a manifest's `key_id` is intact."""
+    with suppress(ValueError):
+        return key_id == KEY_IN_ENGINE or seal(bytes.fromhex(key_id)[HASH.size :]).hex() == key_id
+    return False
 
 
 def torn(path: Path, evidence: str) -> StorageError:

@@ -20,7 +20,7 @@ from concur.honu.errors import Cleaned, LogDamaged
 from concur.honu.log import Cursor, Log
 from concur.honu.pages import Checkpoint, Root, Rows
 from concur.honu.pages.layout import CURRENT, HISTORY
-from concur.honu.segments import FRAME_BYTES
+from concur.honu.segments import Record
 from concur.protocols.honu.deltas import EDITED, restore
 from concur.protocols.honu.feed import Change, Update
 from concur.protocols.honu.history import past_address
@@ -117,7 +117,7 @@ class Entries:
                 return
         known = root.checkpoints, self._hints.copy(), [last], [Checkpoint(root.head, root.cursor)]
         nearest = [each[at - 1].cursor for each in known if (at := bisect_left(each, (after + 1,)))]
-        for payload, end in self._records(max(nearest)):
+        for _, payload, end in self._records(max(nearest)):
             before, count = HEADER.unpack_from(payload)
             if before > after:
                 return
@@ -127,8 +127,8 @@ class Entries:
                 if (after := before + count) >= upto:
                     return
 
-    def _records(self, cursor: Cursor) -> Iterator[tuple[bytes, Cursor]]:
-        """Yield the payload and the end of each intact record after `cursor`."""
+    def _records(self, cursor: Cursor) -> Iterator[Record]:
+        """Yield each intact record after `cursor`."""
         with suppress(Cleaned):
             while cursor[0] < self._log.head[0]:
                 try:
@@ -140,8 +140,8 @@ class Entries:
                     self._hints = self._hints[1::2]
                 position, _ = HEADER.unpack_from(records[0][1])
                 insort(self._hints, Checkpoint(position, cursor))
-                for _, payload, cursor in records:
-                    yield payload, cursor
+                yield from records
+                cursor = records[-1][2]
 
     def rows(self, start: bytes, stop: bytes, root: Root) -> Rows:
         """Return the sorted rows of a range at `root`, of those that the log has."""
@@ -150,11 +150,11 @@ class Entries:
         if start.startswith(HISTORY):  # it is derived from the current versions of the same keys
             low, high = current_address(start + b"\0\0"), CURRENT + (stop[1:] or b"\xff")
         offset = root.checkpoints[0].offset
-        for payload, end in self._records(root.checkpoints[0].cursor):
+        for begins, payload, end in self._records(root.checkpoints[0].cursor):
             if end[0] > root.cursor[0]:
                 break
             writes = decode(payload, end).writes
-            if end[0] - len(payload) - FRAME_BYTES != offset:  # a damaged record may replace any
+            if begins != offset:  # a damaged record may replace any
                 rows = {}
             offset = end[0]
             for key, row in writes.items():

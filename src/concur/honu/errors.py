@@ -26,6 +26,10 @@ class Locked(BadInput):
     """The directory is already open, in this process or another."""
 
 
+class WrongKey(BadInput):
+    """The encryption key is missing, or is not the database's. Nothing was changed."""
+
+
 class Closed(ConcurError):
     """The database was closed, or belongs to the process from which this one was forked."""
 

@@ -10,20 +10,31 @@ from typing import cast
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.honu import identity, rebuild
-from concur.honu.directory import BACKUP, ENGINE, FORMAT, LOG, MANIFEST, Directory, torn
-from concur.honu.engines import BUILT_IN, Engine, Snapshot, engine_class, is_built_in
+from concur.honu.directory import (
+    BACKUP,
+    ENGINE,
+    FORMAT,
+    KEY_IN_ENGINE,
+    LOG,
+    MANIFEST,
+    Directory,
+    torn,
+)
+from concur.honu.engines import BUILT_IN, Engine, Snapshot, engine_class
 from concur.honu.engines.base import failure
 from concur.honu.engines.built_in import BuiltIn, reading, scratch
 from concur.honu.engines.locks import DESCRIPTORS
 from concur.honu.errors import Cleaned, Locked, StorageError
 from concur.honu.folding import Folder
 from concur.honu.guard import Guard
-from concur.honu.log import Log
+from concur.honu.keys import Encryption, needs_sealed_log, read_key, recover_key, salvage_key
 from concur.honu.maintenance import Upkeep
 from concur.honu.migration import OLD_ENGINES, migrate
+from concur.honu.migration.encryption import encrypt
 from concur.honu.pages import Pages
 from concur.honu.policies import Choose
 from concur.honu.salvage import salvage
+from concur.honu.sealing import Sealing
 from concur.honu.sharing.guest import Guest
 from concur.honu.store import Store
 from concur.honu.tail import Tail
@@ -45,11 +56,13 @@ def open_store(
     choose: Choose,
     read_only: bool = False,
     remote: Guest | None = None,
+    encryption: Encryption | None = None,
 ) -> Store:
     """Open or create the store in `path`. Raises Locked if another has its engine.
 
     With `remote`, read the engine through the process that has it.
     """
+    encryption = encryption or Encryption()
     kind = None if engine is None else engine_class(engine)
     try:
         with suppress(FileNotFoundError, NotADirectoryError):
@@ -61,7 +74,9 @@ def open_store(
             if remote is None:
                 directory.lock()
             directory.read()
-            is_new = remote is None and files.prepare(choose)
+            if directory.engine:
+                files.sealing = encryption.check(directory, not (remote or read_only))
+            is_new = remote is None and files.prepare(choose, encryption)
             store = files.open(durable, remote)
             store.resources.push(opened.pop_all())
     except OSError as error:
@@ -87,6 +102,8 @@ class Files:
         """Whether the store is a temporary conversion of the directory, which is not locked."""
         self.is_old = False
         """Whether the directory remains in an earlier release's format."""
+        self.sealing = Sealing()
+        """How the store and its backups are encrypted. `open` reads a key in the engine."""
         self._path, self._kind, self._opened = directory.path, kind, opened
         self._may_be_copy = False
         self._guard: Guard | None = None
@@ -105,47 +122,73 @@ class Files:
             raise BadInput(f"{self._path}: uses the engine {recorded!r}, not {kind.name!r}")
         return kind or engine_class(recorded or "sqlite")
 
-    def prepare(self, choose: Choose) -> bool:
+    def prepare(self, choose: Choose, encryption: Encryption) -> bool:
         """Bring the locked directory to the current format. Return whether it is new."""
-        directory, path = self.directory, self._path
-        kind = self.kind
-        if not (is_built_in(kind) or kind.accepts_local_log):
+        directory, kind = self.directory, self.kind
+        if not directory.engine:
+            self._create(choose, encryption)
+            return True
+        self._recover(choose, encryption)
+        if self.directory.key_id:
+            return False
+        if encryption.converts:
+            self.sealing = encryption.for_new_store(kind)
+            encrypt(directory, kind, choose, self.sealing)
+        elif needs_sealed_log(kind):
             logger.warning(
-                "%s: values are also kept outside the engine %s, unencrypted: recent ones in log/, "
-                "and all in a temporary copy during a conversion. Keep the directory on a lasting "
-                "disk, encrypted if need be, and set `accepts_local_log = True` in the class",
-                path,
+                "%s: keeps recent values unencrypted in log/, outside the engine %s; open it once "
+                "with encrypt_existing=True, or set `accepts_local_log = True` in the class",
+                self._path,
                 kind.__name__,
             )
-        if not directory.engine:
-            if self.read_only:
-                raise BadInput(f"{path}: has no {MANIFEST}, expected a Honu database to read")
-            configure(table := MemoryTable(), choose(Settings(identity.new_replica()), True))
-            directory.start_creation(kind.name)
-            rebuild.write_store(path, kind, 0, walk(table, b""))
-            directory.finish_creation()
-            return True
+        return False
+
+    def _create(self, choose: Choose, encryption: Encryption) -> None:
+        path, kind = self._path, self.kind
+        if self.read_only:
+            raise BadInput(f"{path}: has no {MANIFEST}, expected a Honu database to read")
+        configure(table := MemoryTable(), choose(Settings(identity.new_replica()), True))
+        self.sealing = encryption.for_new_store(kind)
+        self.directory.start_creation(kind.name, self.sealing.key_id)
+        rebuild.write_store(path, kind, self.sealing, 0, walk(table, b""))
+        self.directory.finish_creation()
+
+    def _recover(self, choose: Choose, encryption: Encryption) -> None:
+        """Migrate, salvage or verify an existing store, or finish an interrupted rebuild."""
+        directory, kind = self.directory, self.kind
         self._may_be_copy = directory.may_be_copy()
         is_copy = directory.is_copy()
         is_old = directory.format < FORMAT
+        if is_old:
+            self.sealing = encryption.for_new_store(kind)
+        elif directory.key_id == KEY_IN_ENGINE:
+            self._find_staging_key()
         if not directory.is_installing():
             if not directory.wants_salvage():
                 directory.require_engine(kind)
             if is_old or directory.wants_salvage():
-                build = partial(migrate if is_old else salvage, directory, kind, choose)
+                builder = migrate if is_old else salvage
+                build = partial(builder, directory, kind, choose, self.sealing)
                 if self.read_only:
                     self.is_old = is_old
                     self._convert_privately(build)
-                    return False
-                rebuild.commit(directory, kind, build)
+                    return
+                rebuild.commit(directory, kind, self.sealing, build)
             elif self._may_be_copy:
-                _verify(directory, kind)
+                _verify(directory, kind, self.sealing)
         if is_copy and not self.read_only:
             with suppress(OSError):
                 directory.mark_backup()
         if directory.is_installing() and not self.read_only:
-            rebuild.install(directory, kind)
-        return False
+            rebuild.install(directory, kind, self.sealing)
+
+    def _find_staging_key(self) -> None:
+        """Read the key from the engine, if a rebuild needs it before the store opens."""
+        directory = self.directory
+        if directory.is_installing():
+            self.sealing = recover_key(directory, self.kind, rebuild.engine_with_key(directory))
+        elif directory.wants_salvage():
+            self.sealing = salvage_key(directory, self.kind)
 
     def _convert_privately(self, build: rebuild.Builder) -> None:
         kind = self.kind
@@ -154,9 +197,11 @@ class Files:
         build(folder)
         self.directory.unlock()
         self.directory = self._opened.enter_context(closing(Directory(folder)))
-        self.directory.write_manifest(staging.name, folder / MANIFEST)
+        self.directory.key_id = self.sealing.staged.key_id
+        self.directory.write_manifest(staging.name, self.directory.key_id, folder / MANIFEST)
         self.directory.mark_backup()
-        open_store(folder, staging, False, lambda settings, _: settings).close()
+        key = Encryption(self.sealing.cipher.key if self.sealing.cipher else None)
+        open_store(folder, staging, False, lambda settings, _: settings, encryption=key).close()
         self.directory.engine = kind.name
         self.is_private = True
 
@@ -166,9 +211,14 @@ class Files:
         name = self.kind.name if self._kind else directory.engine
         guarded = opened.enter_context(ExitStack())  # the guard outlasts the engine
         opened.callback(self._close_engine)
-        pages = Pages(self._open_engine() if remote is None else cast(Snapshot, remote), self._path)
+        engine = self._open_engine() if remote is None else cast(Snapshot, remote)
+        if directory.key_id == KEY_IN_ENGINE and not self.sealing.cipher:
+            self.sealing = read_key(engine, self._path)
+        pages = Pages(engine, self._path)
         joins = remote.welcome.head if remote else None
-        log = Log(directory.find(LOG), durable, self.read_only, pages.root.cursor, joins=joins)
+        log = self.sealing.open_log(
+            directory.find(LOG), durable, self.read_only, pages.root.cursor, joins=joins
+        )
         guarded.callback(lambda: log.abandon() if self._guard and self._guard.lost else log.close())
         self._store = store = Store(self._path, log, pages)
         self._tail = store.table
@@ -231,14 +281,14 @@ class Files:
             )
 
     def _open_engine(self) -> Engine:
-        folder, kind = self.directory.find(ENGINE), self.kind
+        folder, kind, sealing = self.directory.find(ENGINE), self.kind, self.sealing
         if self.is_private or folder.parent != self.directory.path:
-            kind = rebuild.staging_engine(kind)
+            kind, sealing = rebuild.staging_engine(kind), sealing.staged
         self._engine = ExitStack()
         if self.read_only:
-            return self._engine.enter_context(reading(kind, folder))
+            return sealing.wrap(self._engine.enter_context(reading(kind, folder)))
         self._engine.callback(self.directory.give_to_owner)
-        return self._engine.enter_context(closing(kind(folder, True)))
+        return sealing.wrap(self._engine.enter_context(closing(kind(folder, True))))
 
     def _start_folding(self) -> None:
         if guard := self._guard:
@@ -283,18 +333,20 @@ class Files:
             os.close(self._guard.manifest)
 
 
-def _verify(directory: Directory, kind: type[Engine]) -> None:
+def _verify(directory: Directory, kind: type[Engine], sealing: Sealing) -> None:
     """Raise StorageError, and change nothing, unless the files of a copy hold one state."""
     path = directory.path
     with reading(kind, path / ENGINE, directory.read_only) as engine:
         if isinstance(engine, BuiltIn) and (problem := engine.structural_problem()):
             raise torn(path, problem)
-        pages = Pages(engine, path)
+        if directory.key_id == KEY_IN_ENGINE:
+            sealing = read_key(engine, path)
+        pages = Pages(sealing.wrap(engine), path)
         if (leftovers := directory.leftovers(pages.root.cursor)) and not directory.read_only:
             pages.verify()
             directory.set_aside(leftovers, "the later log that a restored copy did not overwrite")
             return
-        with closing(Log(path / LOG, False, True, pages.root.cursor)) as log:
+        with closing(sealing.open_log(path / LOG, False, True, pages.root.cursor)) as log:
             Tail(log, pages).replay()
             pages.verify()
 

@@ -24,6 +24,7 @@ from concur.honu.directory import (
     MANIFEST,
     NEXT,
     SALVAGE,
+    SEALED,
     USED,
     Directory,
     sync,
@@ -32,21 +33,32 @@ from concur.honu.engines import Engine, engine_class, is_built_in
 from concur.honu.engines.base import transaction
 from concur.honu.engines.built_in import reading
 from concur.honu.log import Log
+from concur.honu.sealing import KEY_ROWS, SealedEngine, Sealing
 from concur.honu.tail import View
 from concur.messages import encode
 from concur.parts.engine import LOST, Row, walk
 from concur.protocols.honu.feed import Feed, FeedTruncated, Ring
 
+OLD = "old"
+"""The folder in `honu.next` that receives the replaced files."""
+REPLACES_LOG = "replaces-log"
+"""With this file in `honu.next`, the existing log is the old store's, and is deleted."""
+
 Builder = Callable[[Path], object]
 """Writes a store into an empty folder, with the `staging_engine`."""
 
 
-def write_store(folder: Path, kind: type[Engine], head: int = 0, rows: Iterable[Row] = ()) -> None:
+def write_store(
+    folder: Path, kind: type[Engine], sealing: Sealing, head: int = 0, rows: Iterable[Row] = ()
+) -> None:
     """Create an empty log in `folder`, and an engine with the sorted `rows`."""
     (folder / ENGINE).mkdir(0o700)
     Log.create(folder / LOG, id=bytes.fromhex(identity.host.random_hex(16)))
     with closing(Log(folder / LOG, False)) as log, closing(kind(folder / ENGINE, True)) as engine:
-        pages.create(engine, log.head, head, rows)
+        sealing.commit_key(engine)
+        pages.create(sealing.wrap(engine), log.head, head, rows)
+    if sealing.cipher:
+        (folder / LOG / SEALED).touch(0o600)
     sync(folder / ENGINE, folder)
 
 
@@ -81,7 +93,7 @@ def staging_engine(kind: type[Engine]) -> type[Engine]:
     return kind if is_built_in(kind) else engine_class("sqlite")
 
 
-def commit(directory: Directory, kind: type[Engine], build: Builder) -> None:
+def commit(directory: Directory, kind: type[Engine], sealing: Sealing, build: Builder) -> None:
     """Build a store, and make it the one of `directory`. `install` must follow."""
     draft, ready = directory.path / BUILDING, directory.path / NEXT
     try:
@@ -89,22 +101,42 @@ def commit(directory: Directory, kind: type[Engine], build: Builder) -> None:
             shutil.rmtree(each.rename(draft))
         draft.mkdir(0o700)
         build(draft)
-        directory.write_manifest(kind.name, draft / MANIFEST)
+        directory.write_manifest(kind.name, sealing.key_id, draft / MANIFEST)
         draft.rename(ready)
     finally:
         shutil.rmtree(draft, ignore_errors=True)
     sync(directory.path)
+    if sealing.key_in_engine and not directory.key_id:  # after a crash, `install` needs it
+        with closing(kind(directory.path / ENGINE, True)) as engine:
+            sealing.commit_key(engine)
     (ready / MANIFEST).rename(directory.path / MANIFEST)
     sync(ready)
     directory.read()
 
 
-def install(directory: Directory, kind: type[Engine]) -> None:
+def engine_with_key(directory: Directory) -> Path:
+    """Return the folder of the user's engine that has the key of a staged store.
+
+    An interrupted salvage may have retired that engine before its successor had the key. It is
+    moved back, since it may work only at its own path.
+    """
+    engine, ready = directory.path / ENGINE, directory.path / NEXT
+    retired = ready / OLD / ENGINE
+    if retired.exists() and (ready / ENGINE).exists():
+        if directory.read_only:
+            return retired
+        if engine.exists():
+            shutil.rmtree(engine)
+        retired.rename(engine)
+    return engine
+
+
+def install(directory: Directory, kind: type[Engine], sealing: Sealing) -> None:
     """Move a committed store from `honu.next` into its place. It can be repeated after a crash."""
     path, ready = directory.path, directory.path / NEXT
     (path / USED).unlink(missing_ok=True)
     sync(path)
-    old = ready / "old"
+    old = ready / OLD
     old.mkdir(0o700, exist_ok=True)
     if directory.wants_salvage():
         (old / SALVAGE).touch()
@@ -115,7 +147,8 @@ def install(directory: Directory, kind: type[Engine]) -> None:
             (path / name).rename(old / name)
 
     if (ready / LOG).exists():
-        if (path / LOG).exists() and not is_salvage:  # the old formats did not use this name
+        is_ours = is_salvage or (ready / REPLACES_LOG).exists()
+        if (path / LOG).exists() and not is_ours:  # the old formats did not use this name
             directory.set_aside([path / LOG], f"the existing {LOG!r}")
         retire(LOG)
         (ready / LOG).rename(path / LOG)
@@ -123,11 +156,12 @@ def install(directory: Directory, kind: type[Engine]) -> None:
         if is_salvage:
             retire(ENGINE)
         engine = path / ENGINE
-        if is_built_in(kind) and not (engine.is_symlink() or engine.is_mount()):
+        is_movable = is_built_in(kind) and not (engine.is_symlink() or engine.is_mount())
+        if is_movable and not sealing.key_in_engine:
             retire(ENGINE)
             (ready / ENGINE).rename(engine)
         else:
-            _refill(kind, engine, ready / ENGINE)
+            _refill(kind, sealing, engine, ready / ENGINE)
             (ready / ENGINE).rename(ready / "copied")
     if is_salvage:
         (path / SALVAGE).unlink(missing_ok=True)
@@ -136,16 +170,27 @@ def install(directory: Directory, kind: type[Engine]) -> None:
     shutil.rmtree(ready)
 
 
-def _refill(kind: type[Engine], folder: Path, staged: Path) -> None:
+def _refill(kind: type[Engine], sealing: Sealing, folder: Path, staged: Path) -> None:
     """Replace all rows of an engine, which may keep them elsewhere, by the staged ones."""
     folder.mkdir(0o700, exist_ok=True)
+    if is_built_in(kind) and sealing.cipher and not sealing.key_in_engine:
+        for file in filter(Path.is_file, [*folder.iterdir()]):  # deleted rows would stay in them
+            file.unlink()
     with closing(kind(folder, True)) as engine, reading(staging_engine(kind), staged) as new:
-        for source in (engine, new):
-            for chunk in pages.chunks(walk(source, b"")):
-                with transaction(engine) as table:
-                    for key, value in chunk.items():
-                        if value and source is new:
-                            table.put(key, value)
-                        else:
-                            table.delete(key)
+        sealing.commit_key(engine)
+        _apply(engine, ((key, None) for key, _ in walk(engine, b"") if key not in KEY_ROWS))
+        if sealing.cipher and sealing.key_in_engine:
+            _apply(engine, SealedEngine(sealing.cipher, new).pages())
+        else:
+            _apply(engine, walk(new, b""))
     sync(folder, folder.parent)
+
+
+def _apply(engine: Engine, writes: Iterable[tuple[bytes, bytes | None]]) -> None:
+    for chunk in pages.chunks(writes):
+        with transaction(engine) as table:
+            for key, value in chunk.items():
+                if value:
+                    table.put(key, value)
+                else:
+                    table.delete(key)

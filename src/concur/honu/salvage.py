@@ -7,7 +7,7 @@ to have seen a write that it has lost, and its peers return those.
 """
 
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -16,20 +16,19 @@ import msgspec
 from msgspec.structs import replace
 
 from concur._internal.loggers import get_logger
-from concur.errors import BadInput
 from concur.honu import entries, identity
 from concur.honu.directory import ENGINE, LOG, Directory
 from concur.honu.engines import Engine
-from concur.honu.engines.base import RECOVERY
+from concur.honu.engines.base import despite_damage
 from concur.honu.engines.built_in import reading, repaired, scratch
-from concur.honu.errors import Cleaned, StorageError
 from concur.honu.folding import Folder
 from concur.honu.log import Log
 from concur.honu.pages import Pages, Rows
 from concur.honu.pages.layout import Page, addresses, row_checksum
 from concur.honu.policies import Choose
 from concur.honu.rebuild import rows_of, staging_engine, write_store
-from concur.honu.segments import HEADER_BYTES, MARKERS, parse, search
+from concur.honu.sealing import Sealing
+from concur.honu.segments import HASH, HEADER_BYTES, MARKERS, parse, search
 from concur.honu.store import Store
 from concur.honu.tail import Tail, View
 from concur.messages import decode, encode
@@ -48,35 +47,46 @@ _IDENTITY = (b"c", b"j", b"msettings", b"mstate", b"p", b"w")
 """The rows that say who a site is, and whom it knows."""
 
 
-def salvage(directory: Directory, kind: type[Engine], choose: Choose, target: Path) -> None:
+def salvage(
+    directory: Directory, kind: type[Engine], choose: Choose, sealing: Sealing, target: Path
+) -> None:
     """Write what is intact in `directory` into `target`."""
     path, target_kind = directory.path, staging_engine(kind)
     engine = pages = tail = None
     condition = "unreadable"
     is_whole = False
     with ExitStack() as opened:
-        with _despite_damage():
+        with despite_damage():
             directory.require_engine(kind)
             engine = opened.enter_context(reading(kind, path / ENGINE, directory.read_only))
+            engine = sealing.wrap(engine)
             condition = "readable"
             pages = Pages(engine, path)
-        with _despite_damage():
+        with despite_damage():
             if not pages and (copy := repaired(kind, path / ENGINE, opened)):
+                copy = sealing.wrap(copy)
                 engine, condition = engine or copy, "readable after a repair"
                 engine, pages = copy, Pages(copy, path)
             if pages:
-                tail = _last_state(pages, opened)
+                tail = _last_state(pages, sealing, opened)
                 pages.verify()
                 is_whole = not tail.range(LOST + b"d", LOST + b"e", 1)
         if tail and is_whole:
             rows = (row for row in rows_of(View(tail)) if not row[0].startswith(LOST))
-            write_store(target, target_kind, tail.head, rows)
-            remains = _logged(path, tail.applied[0])
+            write_store(target, target_kind, sealing.staged, tail.head, rows)
+            remains = _logged(path, sealing, tail.applied[0])
         else:
-            write_store(target, target_kind, 0, _blank(_remains(path, engine, tail), choose))
-            remains = _remains(path, engine, tail)
+            write_store(
+                target,
+                target_kind,
+                sealing.staged,
+                0,
+                _blank(_remains(path, sealing, engine, tail), choose),
+            )
+            remains = _remains(path, sealing, engine, tail)
         new = opened.enter_context(closing(target_kind(target / ENGINE, True)))
-        log = opened.enter_context(closing(Log(target / LOG, False)))
+        new = sealing.staged.wrap(new)
+        log = opened.enter_context(closing(sealing.open_log(target / LOG, False)))
         store = opened.enter_context(closing(Store(path, log, Pages(new, path))))
         store.folder = Folder(store.table, new)
         store.write(identity.begin_writer)
@@ -100,51 +110,44 @@ def _count_keys(table: Table) -> int:
     return sum(any(not r.version.tombstone for r in unpack(row)) for _, row in walk(table, b"d"))
 
 
-@contextmanager
-def _despite_damage() -> Iterator[None]:
-    """Suppress the errors that advise a salvage. After any other, the data may be intact."""
-    try:
-        yield
-    except (BadInput, StorageError) as error:
-        if RECOVERY not in str(error) and not isinstance(error, Cleaned):
-            raise
-
-
-def _last_state(pages: Pages, opened: ExitStack) -> Tail:
+def _last_state(pages: Pages, sealing: Sealing, opened: ExitStack) -> Tail:
     """Return the state of `pages` after the records that continue it without a gap."""
     folder, cursor = pages.path / LOG, pages.root.cursor
     if not any(folder.glob("*.seg")):
         Log.create(folder := opened.enter_context(scratch()) / LOG, cursor)
-    log = Log(folder, durable=False, read_only=True, known=cursor, salvage=True)
+    log = sealing.open_log(folder, durable=False, read_only=True, known=cursor, salvage=True)
     tail = Tail(opened.enter_context(closing(log)), pages)
-    with _despite_damage():
+    with despite_damage():
         tail.replay()
     return tail
 
 
-def _remains(path: Path, engine: Any, tail: Tail | None) -> Iterator[Rows]:
+def _remains(path: Path, sealing: Sealing, engine: Any, tail: Tail | None) -> Iterator[Rows]:
     """Yield intact rows, the later ones last: by scanning leaves, from the root, and in the log."""
     for kind in _KINDS if engine else b"":
-        with _despite_damage():
+        with despite_damage():
             for _, page in walk(engine, addresses(0, bytes([kind]))[0], page=1):
                 with suppress(msgspec.DecodeError, TypeError):
                     sums, keys, values = msgspec.msgpack.decode(page, type=Page)
                     rows = zip(keys, values, strict=False)
                     yield {k: v for k, v in rows if row_checksum(k, v) in sums}
         start = bytes([kind])
-        with _despite_damage():  # a scan ends at the engine's first error, and lookups do not
+        with despite_damage():  # a scan ends at the engine's first error, and lookups do not
             while tail and (found := tail.pages.scan(start, bytes([kind + 1]), 16)):
                 yield dict(found)
                 start = found[-1][0] + b"\0"
-    yield from _logged(path, 0)
+    yield from _logged(path, sealing, 0)
 
 
-def _logged(path: Path, after: int) -> Iterator[Rows]:
+def _logged(path: Path, sealing: Sealing, after: int) -> Iterator[Rows]:
     """Yield the rows of each intact record from the offset `after` on, whatever precedes it."""
     for file in sorted((path / LOG).glob("[0-9a-f]" * 16 + ".seg")):
         start, data = int(file.stem, 16), file.read_bytes()[HEADER_BYTES - 8 :]
         for offset in filter(after.__le__, search(data, start, MARKERS)):
-            _, payload, end = next(parse(data, offset, offset - start + 8))
+            _, stored, end = next(parse(data, offset, offset - start + 8))
+            (chain,) = HASH.unpack_from(data, offset - start)
+            if (payload := sealing.payload(stored, (offset, chain))) is None:
+                continue
             writes = entries.decode(payload, end).writes
             yield {key: row for key, row in writes.items() if isinstance(row, bytes)}
 
@@ -166,7 +169,7 @@ def _blank(remains: Iterator[Rows], choose: Choose) -> Any:
 
 def _chained(old: View) -> Iterator[tuple[bytes, Revision]]:
     """Yield the past versions of CRDTs whose chains of deltas are intact, with their keys."""
-    with _despite_damage():
+    with despite_damage():
         for address, row in old.intact(b"h", b"i", 16):
             key, past = entries.current_address(address)[1:], decode(row, Past)
             with suppress(BadDelta):

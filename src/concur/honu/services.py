@@ -13,6 +13,7 @@ from concur.errors import BadInput, ConcurError
 from concur.honu.backup import backup
 from concur.honu.engines import Engine
 from concur.honu.identity import new_replica
+from concur.honu.keys import Encryption
 from concur.honu.maintenance import Maintenance, sweep_slice
 from concur.honu.peers import (
     CatchUp,
@@ -117,6 +118,7 @@ class Wanted:
     sweep_s: float | None = None
     options: "Options | None" = None
     reconfigure: bool = False
+    encryption: Encryption | None = None
 
     def cluster(self, records: Records) -> str:
         """Return the cluster's name. Raises BadInput if it contradicts the stored one."""

@@ -10,6 +10,7 @@ from random import Random
 from concur import honu
 from concur.honu.tail import Damaged
 from tests.lifecycle.files import read_image, write_image
+from tests.lifecycle.honu import encryption
 from tests.lifecycle.honu.oracle import LATEST, SIBLING_PREFIXES, Disk, Oracle
 from tests.lifecycle.honu.sharing import Broken, Process
 from tests.lifecycle.honu.simulation import Machine
@@ -60,7 +61,9 @@ class Cluster:
     """The first two sites hold all keys, listen, and are never retired, so all can converge."""
 
     def __init__(self, schedule, system, root, log):
-        self.system, self.root, self.engine = system, root, schedule.engine
+        self.system, self.root = system, root
+        self.engine = schedule.engine.removesuffix(encryption.SUFFIX)
+        self.is_encrypted = self.engine != schedule.engine
         self.oracle, self.counts = Oracle(system.counts), system.counts
         self.sites, self.images, self.vacated = [], [], []
         self.disks = {}
@@ -72,6 +75,7 @@ class Cluster:
             "interval_s": rng.choice((0.125, 0.5, 0.5, 1)),
             "maintenance_interval_s": rng.choice((0.5, 0.5, 2, 60)),
             "retention": rng.choice(("one", "all")),
+            "encryption_key": encryption.KEY if self.is_encrypted else None,
             "merge": dict.fromkeys(SIBLING_PREFIXES, max),
         }
         self.oracle.by_clock = rng.random() < 0.5
@@ -194,6 +198,7 @@ class Cluster:
         site.disk = self.oracle.salvaged(old, site.db)
         self.disks[site.disk] = site.disk.current
         self.close(site)
+        encryption.check_files(self)
         for folder in site.directory.glob("damaged-*"):
             shutil.rmtree(folder)
 

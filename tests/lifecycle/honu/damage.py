@@ -10,6 +10,7 @@ from contextlib import closing, contextmanager
 from concur.honu.engines import engine_class
 from concur.honu.pages.cache import Cache
 from concur.honu.segments import HEADER_BYTES, MARKERS
+from tests.lifecycle.honu import encryption
 
 SECTOR_BYTES = 32
 """Smaller than a disk's, so that a short record tears as one that crosses a boundary does."""
@@ -41,13 +42,16 @@ def flip_log(cluster, rng, site):
     is_folded = int(path.stem, 16) + at - HEADER_BYTES < cluster.folded(site)
     kind = ("folded record" if is_folded else "unfolded record") if number else "segment header"
     # A record's hash also seeds that of the next one.
-    return kind, data[starts[number] : ends[number + (at >= ends[number] - 8)]]
+    start, end = starts[number], ends[number + (at >= ends[number] - 8)]
+    if cluster.is_encrypted and number:
+        return kind, encryption.records(data, int(path.stem, 16), start, end)
+    return kind, data[start:end]
 
 
 @contextmanager
 def _engine(cluster, site):
     if site.db:
-        yield cluster.owner(site).store.engine
+        yield encryption.bare(cluster.owner(site).store.engine)
     else:
         with closing(engine_class(cluster.engine)(site.directory / "engine", True)) as engine:
             yield engine
@@ -66,6 +70,8 @@ def flip_page(cluster, rng, site):
         else:
             table.put(key, _flipped(page, rng))
         engine.commit()
+    if cluster.is_encrypted:
+        page = encryption.page(key, page)
     return "key of a page" if hits_key else "page", page
 
 
@@ -90,7 +96,8 @@ def evict(store):
         for hash in list(cache) if isinstance(cache, Cache) else ():
             cache.discard(hash)
     if store.folder and store.engine_name == "sqlite":
-        for connection in (store.engine._reader, store.engine._writer.connection):
+        engine = encryption.bare(store.engine)
+        for connection in (engine._reader, engine._writer.connection):
             connection.execute("PRAGMA shrink_memory")
 
 

@@ -11,6 +11,7 @@ from concur.honu.pages import Pages, layout
 from concur.honu.pages.repair import Repaired
 from concur.honu.peers import CatchUp
 from concur.honu.replication.site import Site
+from concur.honu.sealing import SealedLog
 from concur.honu.store import Store
 from concur.honu.tail import Layer
 from concur.protocols.honu import answers, merge, plans, records
@@ -180,4 +181,11 @@ def losses_unlisted():
 def dispute_spreads():
     """A dispute about one prefix withholds all keys."""
     with patch.object(Answer, "is_disputed", lambda *arguments: True):
+        yield
+
+
+@fault
+def log_in_clear():
+    """An encrypted site encrypts only its pages."""
+    with patch.multiple(SealedLog, append=log.Log.append, read=log.Log.read):
         yield

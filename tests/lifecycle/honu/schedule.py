@@ -10,6 +10,7 @@ from tests.lifecycle.files import scratch
 from tests.lifecycle.honu import storage_actions  # noqa: F401  (it adds to `ACTIONS`)
 from tests.lifecycle.honu.actions import ACTIONS
 from tests.lifecycle.honu.cluster import Cluster
+from tests.lifecycle.honu.encryption import check_files
 from tests.lifecycle.honu.faults import FAULTS
 from tests.lifecycle.honu.paths import count_paths, shrink_sizes
 from tests.lifecycle.honu.settling import converge
@@ -105,6 +106,7 @@ def _attempt(work, cluster, *arguments):
 def _step(cluster, name, rng):
     cluster.counts[name] += ACTIONS[name](cluster, rng)
     cluster.wait(rng.choice((0, 0, 0.01, 0.1, 0.5, 1, 2)))
+    check_files(cluster)
     for site in cluster.running:
         if len(site.processes) > 1:
             site.db = rng.choice([each for each in site.processes if not each.read_only])
@@ -115,6 +117,7 @@ def _finish(cluster):
     cluster.audit()
     converge(cluster)
     cluster.audit()
+    check_files(cluster)
     counts, disks = cluster.counts, [site.disk for site in cluster.sites]
     counts["tombstones collected"] += cluster.sites[0].db.status().tombstones_collected
     counts["writes"] += len(cluster.oracle.writes)
@@ -122,5 +125,12 @@ def _finish(cluster):
 
 
 HONU = Campaign(
-    "tests.lifecycle.honu", Schedule, run, ACTIONS, FAULTS, "--engines", ("sqlite",), Simulation
+    "tests.lifecycle.honu",
+    Schedule,
+    run,
+    ACTIONS,
+    FAULTS,
+    "--engines",
+    ("sqlite", "sqlite+key"),
+    Simulation,
 )

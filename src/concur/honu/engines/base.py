@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any, ClassVar, Protocol, TypeVar, cast
 
 from concur._internal.paths import FilePath
-from concur.errors import ConcurError
-from concur.honu.errors import StorageError
+from concur.errors import BadInput, ConcurError
+from concur.honu.errors import Cleaned, StorageError
 from concur.parts.engine import Table
 
 Method = TypeVar("Method", bound=Callable[..., Any])
@@ -72,8 +72,9 @@ class Engine(ABC):
     that keeps background threads cannot. Only such a child takes over a shared database."""
 
     accepts_local_log: ClassVar[bool] = False
-    """Set it to True to silence the warning that the database keeps values outside the engine,
-    unencrypted: recent ones in its log, and all of them during a conversion or a salvage."""
+    """Whether the database may keep keys and values unencrypted outside the engine: in its log, and
+    in a copy during a conversion or a salvage. By default it encrypts both, with a random key that
+    it stores in the engine. It applies when a database is created or converted."""
 
     def __init__(self, directory: FilePath, durable: bool) -> None:
         self.directory = Path(directory)
@@ -106,7 +107,8 @@ class Engine(ABC):
     def read_snapshot(self) -> AbstractContextManager[Snapshot]:
         """Return a context manager for a view of the state that is committed when it is entered.
 
-        It is optional. The database no longer calls it, since the log provides such views.
+        It is optional, and the built-in engines have it. Any thread may open, read or leave a
+        snapshot, also during a transaction. It must not block commits.
         """
         raise NotImplementedError(f"engine {self.name}: has no snapshots")
 
@@ -136,6 +138,16 @@ def is_damage(error: BaseException) -> bool:
     """Return whether a library's `error` is about the data, and not about access or resources."""
     is_access = isinstance(error, OSError) or _NO_ACCESS.search(str(error))
     return not is_access and bool(_DAMAGE.search(str(error)))
+
+
+@contextmanager
+def despite_damage() -> Iterator[None]:
+    """Suppress the errors that advise a salvage. After any other, the data may be intact."""
+    try:
+        yield
+    except (BadInput, StorageError) as error:
+        if RECOVERY not in str(error) and not isinstance(error, Cleaned):
+            raise
 
 
 def failure(directory: Path, error: BaseException) -> StorageError:

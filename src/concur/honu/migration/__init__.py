@@ -21,6 +21,7 @@ from concur.honu.engines.built_in import BuiltIn, reading
 from concur.honu.migration.logs import log_problem
 from concur.honu.policies import Choose
 from concur.honu.rebuild import staging_engine, write_store
+from concur.honu.sealing import KEY_ROWS, Sealing
 from concur.messages import digest, encode
 from concur.parts.engine import Row, Table, walk
 from concur.protocols.honu.feed import Change
@@ -36,7 +37,9 @@ logger = get_logger("concur.honu")
 _decode = msgspec.msgpack.decode
 
 
-def migrate(directory: Directory, kind: type[Engine], choose: Choose, target: Path) -> None:
+def migrate(
+    directory: Directory, kind: type[Engine], choose: Choose, sealing: Sealing, target: Path
+) -> None:
     """Write the store of `directory` into `target`, unless it is damaged or `choose` raises."""
     folder = directory.path / ENGINE
     with reading(kind, folder, directory.read_only) as engine:
@@ -54,7 +57,9 @@ def migrate(directory: Directory, kind: type[Engine], choose: Choose, target: Pa
         rows = _with_progress(directory.path, walk(table, b""))
         rows = _audited(records, rows, folder) if checks else chain(rows, _disclaimer(records))
         try:
-            write_store(target, staging_engine(kind), records.head, _converted(rows))
+            write_store(
+                target, staging_engine(kind), sealing.staged, records.head, _converted(rows)
+            )
         except (IndexError, msgspec.DecodeError) as error:
             raise torn(folder, "a row cannot be decoded") from error
 
@@ -68,7 +73,7 @@ def _disclaimer(records: Records) -> Iterator[Row]:
 
 def _converted(rows: Iterator[Row]) -> Iterator[Row]:
     for key, row in rows:  # peers compare the bytes of current versions, so encode them alike
-        if not key.startswith((b"i", b"s", b"~", b"gfiles", b"mheld/", b"missued/")):
+        if not key.startswith((b"i", b"s", b"~", b"gfiles", b"mheld/", b"missued/", *KEY_ROWS)):
             yield key, pack(unpack(row)) if key.startswith(b"d") else row
 
 

@@ -135,7 +135,9 @@ def _open(wanted: Wanted, rank: Rank, is_first: bool, guest: Guest | None = None
             durable = True
         guest.begin_writing()
     choose = wanted.policies.settings_for if is_first else lambda stored, is_new: stored
-    return open_store(wanted.path, wanted.engine, durable, choose, rank == Rank.READER, guest)
+    return open_store(
+        wanted.path, wanted.engine, durable, choose, rank == Rank.READER, guest, wanted.encryption
+    )
 
 
 class _Call(threading.local):

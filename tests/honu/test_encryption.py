@@ -1,0 +1,269 @@
+"""A sealed store leaves no plaintext in any file, and never takes a wrong key for damage."""
+
+import asyncio
+import os
+import shutil
+import tempfile
+from contextlib import closing
+from itertools import pairwise
+
+import pytest
+
+from concur import BadInput, honu
+from concur.honu.cipher import SALT_BYTES, Cipher
+from concur.honu.engines.base import transaction
+from concur.honu.engines.sqlite import SQLite
+from concur.honu.log import Log
+from concur.honu.sealing import KEY_ROWS
+from concur.values import Map
+from tests.compat.honu_stores import extract
+from tests.honu.helpers import DEADLINE_S, ENGINES, Flat, contents, flip
+
+KEY = bytes(range(32))
+DATA = {f"secret key {number}": b"secret value " * 100 for number in range(6)}
+
+
+class Scrambled(Flat):
+    """Stands for an engine that encrypts its keys and values."""
+
+    secret = 0x5A
+
+    def __init__(self, directory, durable):
+        super().__init__(directory, durable)
+        self.rows = self.crypt(self.rows)
+
+    def crypt(self, rows):
+        table = bytes(byte ^ self.secret for byte in range(256))
+        return Map({key.translate(table): row.translate(table) for key, row in rows.items()})
+
+    def commit(self):
+        self.rows = self.crypt(self.table.commit())
+        self.begin()
+        super().commit()
+        self.rows = self.crypt(self.rows)
+
+
+class Accepting(Scrambled):
+    accepts_local_log = True
+
+
+KEYED, OWN = {"encryption_key": KEY}, {"engine": Scrambled}
+both = pytest.mark.parametrize("options", [KEYED, OWN], ids=["key", "own"])
+
+
+def leaks(files, marker=b"secret"):
+    return [file for file, data in files.items() if marker in data]
+
+
+def fill(path, **options):
+    with honu.open(path, **options) as db:
+        db.batch(DATA)
+    return path
+
+
+def read(path, **options):
+    with honu.open(path, **options) as db:
+        return dict(db.iter())
+
+
+def crashes(path, **options):
+    """Open `path`, and then restore and yield its files as they were at each step of that."""
+    images = []
+
+    def hooked(call):
+        def take_image(*arguments, **more):
+            image = sorted(filter(os.path.isdir, path.rglob("*"))), contents(path)
+            if image not in images:
+                images.append(image)
+            return call(*arguments, **more)
+
+        return take_image
+
+    with pytest.MonkeyPatch.context() as patch:
+        for name in ("rename", "mkdir", "rmdir"):
+            patch.setattr(os, name, hooked(getattr(os, name)))
+        honu.open(path, **options).close()
+    assert len(images) > 10
+    for folders, files in images:
+        shutil.rmtree(path)
+        for folder in folders:
+            folder.mkdir(parents=True)
+        for file, data in files.items():
+            file.write_bytes(data)
+        yield files
+
+
+@pytest.mark.parametrize("options", [OWN, *[KEYED | {"engine": each} for each in (*ENGINES, Flat)]])
+def test_copies_backups_and_salvages_hold_no_plaintext(tmp_path, monkeypatch, options):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    with honu.open(path := tmp_path / "data", **options) as db:
+        db.batch(DATA)
+        db.backup(tmp_path / "backup")
+        shutil.copytree(path, tmp_path / "crashed")
+    (path / "salvage").touch()
+    with honu.open(path, read_only=True, **options) as db:
+        db.backup(tmp_path / "salvaged")
+        assert not leaks(contents(tmp_path))
+    for name in ("data", "backup", "crashed", "salvaged"):
+        assert read(tmp_path / name, **options) == DATA
+    assert not leaks(contents(tmp_path))
+
+
+@both
+def test_guests_write_back_up_and_take_over(open_db, tmp_path, options):
+    owner, guest = (open_db(shared=True, **options) for _ in range(2))
+    guest.batch(DATA)
+    guest.backup(tmp_path / "backup")
+    with pytest.raises(honu.WrongKey):
+        open_db(shared=True, encryption_key=bytes(32))
+    assert dict(owner.iter()) == DATA
+    owner.close()
+    guest.put("k", b"secret")
+    assert dict(guest.iter("secret")) == read(tmp_path / "backup", **options) == DATA
+    assert not leaks(contents(tmp_path))
+
+
+def test_the_asyncio_api_takes_a_key(tmp_path):
+    async def main():
+        async with await honu.open_async(fill(tmp_path, **KEYED), **KEYED) as db:
+            return {key: value async for key, value in db.iter()}
+
+    assert asyncio.run(main()) == DATA
+
+
+def test_an_encrypted_site_replicates_with_a_plain_one(site):
+    sealed = site("a", **KEYED)
+    assert site("b", sealed).get("k", ticket=sealed.put("k", b"1"), timeout_s=DEADLINE_S) == b"1"
+
+
+@pytest.mark.parametrize(("right", "wrong"), [(KEY, None), (KEY, bytes(32)), (None, KEY)])
+def test_a_wrong_key_salvages_nothing(tmp_path, right, wrong):
+    (fill(tmp_path, encryption_key=right) / "salvage").touch()
+    before = contents(tmp_path)
+    with pytest.raises(honu.WrongKey):
+        honu.open(tmp_path, encryption_key=wrong)
+    assert contents(tmp_path) == before
+
+
+def test_an_engines_wrong_key_salvages_nothing(tmp_path):
+    class Mistaken(Scrambled):
+        secret = 1
+
+    fill(tmp_path, **OWN)
+    for _ in range(2):
+        with pytest.raises(honu.WrongKey):
+            honu.open(tmp_path, engine=Mistaken)
+        (tmp_path / "salvage").touch()
+    assert read(tmp_path, **OWN) == DATA
+
+
+@pytest.mark.parametrize("key", [b"", b"hunter2", "hunter2".ljust(32)])
+def test_a_malformed_key_is_refused_and_not_shown(tmp_path, key):
+    with pytest.raises(BadInput, match="expected 32 random bytes") as raised:
+        honu.open(tmp_path, encryption_key=key)
+    assert "hunter2" not in str(raised.value)
+
+
+def test_a_damaged_manifest_is_not_a_wrong_key_and_can_be_replaced(tmp_path):
+    manifest = fill(tmp_path / "data", **KEYED) / "honu.json"
+    flip(manifest, manifest.read_bytes()[-10:])
+    with pytest.raises(BadInput, match=r"is damaged.*from a new database"):
+        honu.open(manifest.parent, **KEYED)
+    shutil.copy(fill(tmp_path / "new", **KEYED) / "honu.json", manifest)
+    assert read(manifest.parent, **KEYED) == DATA
+
+
+def test_two_copies_share_no_salt(tmp_path):
+    shutil.copytree(fill(tmp_path / "a", **KEYED), tmp_path / "b")
+    with closing(Log(tmp_path / "a/log", False)) as log:
+        fork = log.head
+    salts = []
+    for name in "ab":
+        with closing(Log(fill(tmp_path / name, **KEYED) / "log", False)) as log:
+            salts += [stored[:SALT_BYTES] for _, stored, _ in log.read(fork)]
+    assert len(set(salts)) == len(salts) >= 2
+
+
+def test_repeated_random_bytes_repeat_no_salt(monkeypatch):
+    monkeypatch.setattr(os, "urandom", bytes)
+    messages = [(b"a", b"1"), (b"a", b"2"), (b"b", b"1")]
+    assert len({Cipher(KEY).encrypt(*each)[:SALT_BYTES] for each in messages}) == 3
+
+
+def test_a_repeated_record_is_refused_although_its_hash_is_right(tmp_path):
+    with closing(Log(fill(tmp_path, **KEYED) / "log", True)) as log:
+        log.append(log.read(log.start)[-1][1])
+    with pytest.raises(honu.StorageError, match="not authentic"):
+        honu.open(tmp_path, **KEYED)
+    (tmp_path / "salvage").touch()
+    assert read(tmp_path, **KEYED) == DATA
+
+
+def test_misplaced_pages_are_repaired_from_the_log(tmp_path, caplog):
+    folder = fill(tmp_path, **KEYED) / "engine"
+    with closing(SQLite(folder, True)) as engine, transaction(engine) as table:
+        for (address, _), (_, page) in pairwise(engine.scan(b"\x80d", b"\x80e", 9)):
+            table.put(address, page)
+    assert read(tmp_path, **KEYED) == DATA
+    assert "it was restored" in caplog.text
+
+
+@pytest.mark.parametrize("lost", ["engine", "log"])
+@both
+def test_a_salvage_keeps_what_it_has_the_key_for(tmp_path, options, lost):
+    shutil.rmtree(fill(tmp_path, **options) / lost)
+    (tmp_path / "salvage").touch()
+    assert read(tmp_path, **options) == ({} if (options, lost) == (OWN, "engine") else DATA)
+
+
+def test_pages_outlast_both_copies_of_the_logs_key(tmp_path):
+    engine = Scrambled(fill(tmp_path, **OWN) / "engine", True)
+    for address in KEY_ROWS:
+        assert read(tmp_path, read_only=True, **OWN) == DATA
+        with transaction(engine) as table:
+            table.put(address, b"damage")
+    with pytest.raises(honu.StorageError, match="lost the log's key"):
+        honu.open(tmp_path, **OWN)
+    (tmp_path / "salvage").touch()
+    assert read(tmp_path, **OWN) == DATA
+
+
+@both
+def test_a_conversion_survives_a_kill_at_any_step(tmp_path, options):
+    fill(tmp_path, engine=Accepting if options is OWN else None)
+    assert leaks(contents(tmp_path))
+    for _ in crashes(tmp_path, encrypt_existing=True, **options):
+        assert read(tmp_path, encrypt_existing=True, **options) == DATA
+        assert not leaks(contents(tmp_path))
+
+
+def test_an_interrupted_salvage_keeps_the_engines_key(tmp_path):
+    (fill(tmp_path, **OWN) / "salvage").touch()
+    for files in crashes(tmp_path, **OWN):
+        assert not leaks(files)
+        assert read(tmp_path, read_only=True, **OWN) == read(tmp_path, **OWN) == DATA
+
+
+def test_a_migration_stages_no_plaintext(tmp_path):
+    path = extract("honu-2-crashed", tmp_path) / "flat"
+    for files in crashes(path, engine=Flat):
+        assert {file.parent for file in leaks(files, b"value 5")} <= {path / "engine"}
+
+
+@pytest.mark.parametrize("archive", ["honu-2-crashed", "honu-3"])
+def test_an_earlier_releases_engine_on_another_disk_is_converted(tmp_path, archive):
+    path = extract(archive, tmp_path) / "lmdb"
+    (path / "engine").symlink_to((path / "engine").rename(tmp_path / "disk"))
+    assert read(path, read_only=True) == read(path, encrypt_existing=True, **KEYED)
+    assert not leaks(contents(path) | contents(tmp_path / "disk"), b"a" * 100)
+
+
+def test_an_open_database_is_not_converted(open_db):
+    open_db(shared=True)
+    with pytest.raises(BadInput, match="open elsewhere"):
+        open_db(shared=True, encrypt_existing=True, **KEYED)
+
+
+@pytest.mark.parametrize(("name", "options"), [("key", KEYED), ("own", OWN)])
+def test_the_stored_format_still_opens(tmp_path, name, options):
+    assert read(extract("honu-5", tmp_path) / name, **options) == DATA | {"unfolded": b"1"}
