@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from concur._internal.loggers import get_logger
+from concur._internal.process import check_fork
 from concur.errors import BadInput, ConcurError
 from concur.honu.backup import backup
 from concur.honu.engines import Engine
@@ -179,6 +180,7 @@ class Services:
 
     def call(self, operation: str, *arguments: Any) -> Any:
         """Run the method `operation`, for this process or another."""
+        check_fork()
         if operation not in self.CALLS:
             raise BadInput(f"{self.store.path}: is open in a version without {operation!r}")
         return getattr(self, operation)(*arguments)

@@ -5,7 +5,6 @@ lock, so they do not wait for a commit. A thread that needs both takes the write
 """
 
 import atexit
-import os
 import threading
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
@@ -13,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from concur._internal.loggers import get_logger
+from concur._internal.process import after_fork, check_fork, same_process
 from concur.errors import ConcurError
 from concur.honu import folding
 from concur.honu.access import Access, T, close_all
@@ -39,7 +39,7 @@ _open_stores: set["Store"] = set()
 
 
 class _Unusable:
-    """Takes the table's place after `close` or a fork, so that no hot path needs a check."""
+    """Takes the table's place after `close` or a fork, and raises Closed at any use."""
 
     def __init__(self, reason: str) -> None:
         self.reason = reason
@@ -59,6 +59,7 @@ class Store(Access):
     place: "Place"
 
     def __init__(self, path: Path, log: Log, pages: Pages) -> None:
+        check_fork()
         self.path = path
         self.log = log
         self.durable = log.durable
@@ -106,6 +107,8 @@ class Store(Access):
 
     def get(self, key: bytes) -> bytes | None:
         """Return the committed row `key`, or None. Raises Damaged."""
+        if not same_process:
+            check_fork()
         with self.read_lock:
             if self.shared:
                 self.follow()
@@ -117,6 +120,7 @@ class Store(Access):
         self, start: bytes, stop: bytes | None, limit: int, reverse: bool = False
     ) -> list[Row]:
         """Return the first `limit` committed rows with `start <= key < stop`. Raises Damaged."""
+        check_fork()
         with self.read_lock:
             if self.shared:
                 self.follow()
@@ -155,6 +159,7 @@ class Store(Access):
 
     def read(self, work: Callable[[Records], T]) -> T:
         """Return `work(records)`, which sees one consistent state and changes nothing."""
+        check_fork()
         if not self.shared:
             return self._transact(work)
         with self._write_lock:  # the driver's state changes under it
@@ -163,6 +168,8 @@ class Store(Access):
 
     def write(self, work: Callable[[Records], T]) -> T:
         """Run `work(records)` in one transaction, commit it, and call the listeners."""
+        if not same_process:
+            check_fork()
         if self.table.size_bytes >= folding.FOLD_BYTES:
             self._relieve()
         if self.before_write:
@@ -192,6 +199,7 @@ class Store(Access):
 
     def step(self, work: Callable[[Table], T]) -> T:
         """Like `write`, for work on the bare table, such as a step of the replica node."""
+        check_fork()
 
         def run(records: Records) -> T:
             result, writes = work(records.table), cast(View, records.table).writes
@@ -219,6 +227,7 @@ class Store(Access):
 
     def view(self, work: Callable[[Table], T]) -> T:
         """Like `step`, for work that only reads. It sees one state, while writers go on."""
+        check_fork()
         with self.read_lock:
             self.follow()
             self.check()
@@ -309,6 +318,7 @@ class Store(Access):
 
     def close(self) -> None:
         """Stop the services, wait for the operations in progress, and release the directory."""
+        check_fork()
         self._require_no_fold()
         with released(self.read_lock), self._write_lock:
             self._require_no_transaction()
@@ -344,7 +354,7 @@ class Store(Access):
         self.listeners = set()
         self._disable(
             f"{self.path}: was opened before a fork, and belongs to the parent process; open a "
-            "database only in the process that uses it"
+            "database only in the process that uses it, or pass shared=True"
         )
 
 
@@ -353,5 +363,5 @@ def _disown_all() -> None:
         store._disown()
 
 
-os.register_at_fork(after_in_child=_disown_all)
+after_fork(_disown_all)
 atexit.register(close_all, _open_stores)

@@ -18,6 +18,7 @@ have taken effect, may do so later, or may never do so.
 """
 
 import asyncio
+import os
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any, Self, TypeVar, cast
@@ -151,6 +152,7 @@ class AsyncClient:
     ) -> None:
         if not isinstance(name, str) or not name or set("/:") & set(name):
             raise BadInput(f"name={name!r}, expected one without '/' and ':'")
+        self._pid = os.getpid()
         self.description = description
         self.protocol = description.make_protocol(protocol)
         members = len(description.founders or self.replicas)
@@ -539,7 +541,15 @@ class AsyncClient:
             )
         return self._session
 
+    def _require_same_process(self) -> None:
+        """A forked child would use its parent's sockets and request numbers."""
+        if os.getpid() != self._pid:
+            raise DefiniteError(
+                "this client was opened before the process forked; connect after the fork"
+            )
+
     def _require_usable(self) -> None:
+        self._require_same_process()
         if self._closed:
             raise DefiniteError("the client is closed")
         if self._host.failed.done():
@@ -668,6 +678,7 @@ class AsyncClient:
         return self.decode_result(await self.local.read(body, nodes, timeout_s))
 
     def _send_direct(self, to: str, message: Message) -> bool:
+        self._require_same_process()
         self._require_same_cluster()
         group = self.description.group + direct.DIRECT_SUFFIX
         sent = self._transport.send(group, self._id, to, "", encode(message))
@@ -700,7 +711,7 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Close all links. Unsent commands fail definitely, and writes in flight indefinitely."""
-        if self._closed:
+        if self._closed or os.getpid() != self._pid:
             return
         self._closed = True
         self._searching.cancel()

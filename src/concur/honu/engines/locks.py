@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from concur._internal.process import after_fork, check_fork
 from concur.honu.errors import Locked
 
 DESCRIPTORS = Path("/proc/self/fd")
@@ -28,6 +29,7 @@ def lasting_lock(file: Path, kind: int, start: int = 0, length: int = 0) -> Iter
 
     A `length` of 0 extends to the end. A missing file is created, readable by its owner only.
     """
+    check_fork()
     descriptor = os.open(file, os.O_RDWR | os.O_CREAT, 0o600)
     _held.add(descriptor)
     try:
@@ -39,6 +41,7 @@ def lasting_lock(file: Path, kind: int, start: int = 0, length: int = 0) -> Iter
                 raise Locked(f"{file}: is open in another program; close it there first") from None
         yield
     finally:
+        check_fork()
         if descriptor in _held:
             _held.remove(descriptor)
             _set(descriptor, fcntl.F_UNLCK, start, length)  # a child being forked may share it
@@ -79,4 +82,4 @@ def _close_inherited() -> None:
         os.close(_held.pop())
 
 
-os.register_at_fork(after_in_child=_close_inherited)
+after_fork(_close_inherited)

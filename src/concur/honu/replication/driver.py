@@ -15,6 +15,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 
 from concur._internal.loop_thread import Call, LoopThread
+from concur._internal.process import after_fork
 from concur.effects import (
     CancelTimer,
     Deliver,
@@ -409,4 +410,4 @@ def _release_sockets() -> None:
                 os.dup2(nothing.fileno(), descriptor, inheritable=False)
 
 
-os.register_at_fork(after_in_child=_release_sockets)
+after_fork(_release_sockets)

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from weakref import WeakSet
 
 from concur._internal.loggers import get_logger
+from concur._internal.process import after_fork, check_fork, forbids_idle_threads, same_process
 from concur.errors import BadInput, ConcurError
 from concur.honu import log
 from concur.honu.access import Access, T, close_all
@@ -78,6 +79,7 @@ def attach(wanted: Wanted, rank: Rank, is_first: bool = True, own_at: float = 0.
     Only the first time applies the policies, which another process may change later. Every read
     that opening needs belongs here, where it is repeated if the owner leaves.
     """
+    check_fork()
     path = wanted.path
     is_brief = rank == Rank.EXCLUSIVE or (rank < Rank.SHARED and not os.path.exists(path / LOG))
     timeout_s = LOCKED_S if is_brief else log.LOCK_TIMEOUT_S
@@ -170,9 +172,13 @@ class Handle(Access):
         self._takes_over = rank >= Rank.SHARED  # even while idle
         self._inode: int | None = None
         self._compared: object = None
+        self._rests = False
+        """Whether the store is closed between calls."""
         self._reset()
         self._attach()
         _handles.add(self)
+        if self._rests:
+            self._rest()
 
     def _reset(self) -> None:
         """Create the state that a forked child must not inherit."""
@@ -214,14 +220,33 @@ class Handle(Access):
                         raise failure(self.path, error) from error
             store.listeners.add(self.notify)
             self._inode = _inode(self.path)
+            self._rests = self._children_may_own and forbids_idle_threads()
             self._attached = attached
             opened.pop_all()
             self._compare(store, services)
             if self.is_tended and not self._thread:
-                self._thread = threading.Thread(target=self._run, name="honu-sharing", daemon=True)
+                self._closing = threading.Event()
+                self._thread = threading.Thread(
+                    target=self._run, args=(self._closing,), name="honu-sharing", daemon=True
+                )
                 self._thread.start()
             self.notify()
             return attached
+
+    def _rest(self) -> None:
+        """Leave no thread, lock or engine for a fork to copy, unless a call is still waiting."""
+        if not (self.listeners or self._call.attached):
+            self._release()
+
+    def _release(self) -> None:
+        """Close the store, and end the thread."""
+        with self._lock:
+            self._closing.set()
+            thread, self._thread = self._thread, None
+            if self._attached:
+                self._detach(self._attached.store)
+        if thread and thread is not threading.current_thread():
+            thread.join()
 
     def _give_way(self) -> None:
         self._must_give_way = True
@@ -261,7 +286,7 @@ class Handle(Access):
         """Give way, take over or follow, as far as no call of the application does."""
         if (attached := self._attached) and self._must_give_way:
             self._detach(attached.store)
-        if self._takes_over or self.listeners:
+        if self._takes_over or self.listeners or self._rests:
             self.run(self._tend)
 
     def _tend(self, store: Store, services: Services | Guest) -> None:
@@ -277,9 +302,9 @@ class Handle(Access):
             store.share(lambda: store.shared)
         self._compare(store, services)
 
-    def _run(self) -> None:
+    def _run(self, stop: threading.Event) -> None:
         problem = ""
-        while not self._closing.wait(1 if problem else FOLLOW_S if self.listeners else IDLE_S):
+        while not stop.wait(1 if problem else FOLLOW_S if self.listeners else IDLE_S):
             try:
                 self.tend()
                 problem = ""
@@ -291,6 +316,8 @@ class Handle(Access):
 
     def run(self, work: Callable[[Store, Services | Guest], T]) -> T:
         """Return `work(store, services)`. Repeat it if a change of owner has cut it short."""
+        if not same_process:
+            check_fork()
         call = self._call
         if call.attached:  # only the outermost call holds no lock of the store
             return work(*call.attached)
@@ -307,6 +334,8 @@ class Handle(Access):
                     raise
             finally:
                 call.attached = None
+                if self._rests:
+                    self._rest()
             self._detach(attached.store)
 
     # `Access`
@@ -334,19 +363,24 @@ class Handle(Access):
     def write(self, work: Callable[[Records], T]) -> T:
         return self.run(lambda store, _: store.write(work))
 
+    def wait(self, attempt: Callable[[], T], timeout_s: float | None) -> T:
+        try:
+            return super().wait(attempt, timeout_s)
+        finally:
+            if self._rests:
+                self._rest()
+
     def close(self) -> None:
         self._require_no_call()
         self.closed = True
-        self._closing.set()
-        with self._lock:
+        try:
+            self._release()
+        finally:
             _handles.discard(self)
-            if self._attached:
-                self._detach(self._attached.store)
         self.notify()
-        if self._thread:
-            self._thread.join()
 
     def _require_no_call(self) -> None:
+        check_fork()
         if self._call.attached:
             raise ConcurError(f"{self.path}: called during a transaction on the same thread")
 
@@ -412,6 +446,7 @@ def _before_fork() -> None:
     Closing only the engine is not enough: a child would inherit the locks that the replication
     thread holds, and under gevent the thread itself.
     """
+    check_fork()
     _forking.locks = locks = ExitStack()
     for handle in sorted(_handles, key=id):
         if not handle._call.attached:
@@ -428,7 +463,6 @@ def _in_child() -> None:
             handle._own_at = NEVER
 
 
-os.register_at_fork(
-    before=_before_fork, after_in_parent=lambda: _forking.locks.close(), after_in_child=_in_child
-)
+os.register_at_fork(before=_before_fork, after_in_parent=lambda: _forking.locks.close())
+after_fork(_in_child)
 atexit.register(close_all, _handles)

@@ -1,0 +1,112 @@
+"""A database that is opened before a fork loses nothing, even if no fork hook of Python runs."""
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
+
+import pytest
+
+from concur import honu
+from tests.honu.helpers import DEADLINE_S, run
+from tests.polling import until
+
+APP = """
+import os, threading
+from concur import honu
+
+db = honu.open("data", shared=True, listen="127.0.0.1:0")
+db.watch().poll(0.01)
+db.put("threads", b"%d" % threading.active_count())
+
+def application(environ, start):
+    if environ["PATH_INFO"] != "/":
+        db.put(environ["PATH_INFO"], b"order")
+        db.update("count", lambda old: b"%d" % (int(old or 0) + 1))
+    start("200 OK", [])
+    return [b"%d" % os.getpid()]
+"""
+UWSGI = "import pyuwsgi, sys; pyuwsgi.run(sys.argv[1:])"
+SERVERS = {
+    "pyuwsgi": "serve.py --http-socket fd://{} --master --processes 3 --module app -L",
+    "gunicorn": "-m gunicorn --bind fd://{} --workers 3 app",
+    "gunicorn preloading": "-m gunicorn --bind fd://{} --workers 3 --preload app",
+}
+C_FORK = """
+        import ctypes, signal
+        sys.setswitchinterval(100)  # a child would wait for a thread that has asked for the GIL
+        def in_child(work):
+            if not ctypes.PyDLL(None).fork():
+                signal.alarm(60)
+                try:
+                    work()
+                except honu.Closed as error:
+                    print("shared=True" in str(error), flush=True)
+                sys.exit()
+            assert os.wait()[1] == 0
+"""
+
+
+@contextmanager
+def serving(name, folder):
+    (folder / "app.py").write_text(APP)
+    (folder / "serve.py").write_text(UWSGI)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        server = subprocess.Popen(
+            [sys.executable, *SERVERS[name].format(listener.fileno()).split()],
+            cwd=folder,
+            env=os.environ | {"HOME": str(folder), "UWSGI_BINARY_PATH": sys.executable},
+            pass_fds=[listener.fileno()],
+            process_group=0,
+        )
+        try:
+            yield server, listener.getsockname()
+        finally:
+            os.killpg(server.pid, signal.SIGKILL)
+            server.wait()
+
+
+@pytest.mark.parametrize("name", SERVERS)
+def test_all_requests_are_stored_across_a_reload(tmp_path, name):
+    pytest.importorskip(name.split()[0])
+
+    def request(path):
+        if path == "/500":
+            server.send_signal(signal.SIGHUP)
+        with closing(HTTPConnection(*address, timeout=DEADLINE_S)) as connection:
+            connection.request("GET", path)
+            with connection.getresponse() as response:
+                assert response.status == 200
+                return int(response.read())
+
+    paths = [f"/{n}" for n in range(1000)]
+    with ThreadPoolExecutor(4) as pool, serving(name, tmp_path) as (server, address):
+        workers = set(pool.map(request, paths[:500]))
+        list(pool.map(request, paths[500:900]))
+        until(lambda: request("/") not in workers)
+        list(pool.map(request, paths[900:]))
+    with honu.open(tmp_path / "data", shared=True) as db:
+        assert dict(db.iter("/")) == dict.fromkeys(paths, b"order")
+        assert db.get("count") == b"1000"
+        if name == "pyuwsgi":
+            assert db.get("threads") == b"1"
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_child_of_a_c_fork_reconnects_or_raises_and_exits_without_harm(tmp_path, shared):
+    script = """
+        with honu.open(sys.argv[1], shared=sys.argv[2] == "True") as db:
+            db.put("before", b"")
+            for use in (lambda: db.put("child", b""), lambda: db.get("k"), db.status, db.close):
+                in_child(use)
+            in_child(lambda: None)
+            db.put("after", b"")
+        with honu.open(sys.argv[1]) as db:
+            print(*dict(db.iter()))
+    """
+    expected = ["after before child"] if shared else [*["True"] * 3, "after before"]
+    assert run(C_FORK + script, tmp_path, str(shared)) == expected
