@@ -17,6 +17,7 @@ from concur.protocols.honu.removals import Removal
 from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.stability import State
 from tests.honu.copies import restore
+from tests.honu.helpers import run
 from tests.honu.sites import converge, peer
 from tests.polling import until
 
@@ -33,6 +34,52 @@ def test_ordinary_reopenings_keep_the_writer(open_db):
         with open_db(**COUNTS) as db:
             count(db)
     assert open_db().get_crdt("n", Counter()).added == ((db.replica, 5),)
+
+
+CRASHING = """
+        import shutil
+        from concur.crdts import Counter
+        def opened():
+            return honu.open(sys.argv[1], conflicts={"n": "siblings"}, shared=True)
+        db = opened()
+        db.update_crdt("n", Counter(), Counter.add)
+        if sys.argv[2:]:
+            shutil.copytree(sys.argv[1], sys.argv[2])
+            (opened() if sys.argv[3] == "guest" else db).update_crdt("n", Counter(), Counter.add)
+        os._exit(0)
+"""
+needs_marks = pytest.mark.skipif(not identity.BOOT, reason="the system does not identify its boot")
+
+
+@needs_marks
+def test_crashes_keep_the_writer(open_db, tmp_path):
+    for _ in range(3):
+        run(CRASHING, tmp_path / "data")
+    db = open_db()
+    assert db.get_crdt("n", Counter()).added == ((db.replica, 3),)
+
+
+@pytest.mark.parametrize("last", ["owner", "guest"])
+def test_a_restore_after_a_crash_loses_no_increment(open_db, tmp_path, last):
+    run(CRASHING, tmp_path / "data", tmp_path / "backup", last)
+    shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    for name in ("engine", "log"):  # the directory keeps its inode
+        shutil.rmtree(tmp_path / "data" / name)
+    shutil.copytree(tmp_path / "backup", tmp_path / "data", dirs_exist_ok=True)
+    copy, restored = open_db("copy"), open_db()
+    count(restored)
+    count(copy)
+    assert restored.get_crdt("n", Counter()).merge(copy.get_crdt("n", Counter())).value == 4
+
+
+@needs_marks
+def test_a_mark_vouches_once_and_only_after_its_use():
+    host = identity.host
+    mark = host.create_mark(name := host.random_hex(12))
+    mark[0] = 7
+    assert host.consume_mark(name) == 0
+    del mark
+    assert [host.consume_mark(name) for _ in range(2)] == [7, 0]
 
 
 def test_a_copy_that_was_taken_while_open_does_not_continue_the_writer(open_db, tmp_path):

@@ -4,13 +4,19 @@ Nothing in a directory can prove that the directory is the latest of its kind, b
 copy has the same contents. The proof is therefore a *token* in the machine's volatile memory. A
 clean close leaves one, which names the end of the log by its hash, this boot, and the
 directory. `open` continues that writer only if it can consume that token, which succeeds once.
-After a restore, a copy, a crash or a reboot there is none, and the store goes on as a new writer.
-Losing a token is always safe, and costs one more entry in the version vectors.
+
+A killed process leaves a *mark* instead: shared memory in which it has put each record's hash
+before writing the record. A log that ends with that hash has all that the writer ever wrote. The
+mark is voided before a second process may append, since that one may not see the same memory.
+
+After a restore, a copy or a reboot there is no proof, and the store goes on as a new writer.
+Losing a proof is always safe, and costs one more entry in the version vectors.
 
 The row `p` records where the store was, so that a copy can become a member of its own.
 """
 
 import fcntl
+import mmap
 import os
 import socket
 import sys
@@ -23,6 +29,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from concur.honu.errors import StorageError
 from concur.honu.log import BOOT
 from concur.honu.positions import Positions
+from concur.honu.segments import HASH_BYTES
 from concur.messages import digest, encode
 from concur.protocols.honu.feed import read_row
 from concur.protocols.honu.records import Records
@@ -80,6 +87,29 @@ class Host:
             return True
         return False
 
+    def create_mark(self, name: str) -> memoryview | list[int]:
+        """Return a cell that outlives this process, if possible. It is locked while in use."""
+        if BOOT:  # a mark on a disk may be out of date after a power loss
+            with suppress(OSError), open(_token_file(name), "x+b", 0, opener=_private) as file:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                file.write(bytes(HASH_BYTES))  # a sparse page could raise SIGBUS
+                return memoryview(mmap.mmap(file.fileno(), HASH_BYTES)).cast("Q")
+        return [0]
+
+    def consume_mark(self, name: str) -> int:
+        """Remove the mark `name` and return its value, or return 0 if it is absent or in use."""
+        with suppress(OSError), open(_token_file(name), "rb", 0, opener=_private) as file:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            found = os.fstat(file.fileno())
+            if found.st_nlink and found.st_uid == os.geteuid():
+                _token_file(name).unlink()
+                return int.from_bytes(file.read(HASH_BYTES), sys.byteorder)
+        return 0
+
+
+def _private(path: str, flags: int) -> int:
+    return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
+
 
 def _token_file(name: str) -> Path:
     return Path("/dev/shm" if sys.platform == "linux" else gettempdir(), f"honu-{name}")
@@ -107,12 +137,14 @@ class Writer:
         self._store, self._descriptor, self._is_held = store, descriptor, False
 
     def resume(self, is_new: bool, may_be_copy: bool) -> None:
-        """Continue the writer if another process or a token vouches for it, or begin a new one."""
+        """Continue the writer if a process, a token or a mark vouches for it, or begin another."""
+        log = self._store.log
 
         def work(records: Records) -> None:
             is_vouched = not self._is_alone() and not may_be_copy  # it may have missed the copying
             fcntl.flock(self._descriptor, fcntl.LOCK_SH)  # waits for a closing process's token
-            if not (host.consume(self._token()) or is_vouched or is_new):
+            is_marked = host.consume_mark(self._mark()) == log.head[1]
+            if not (host.consume(self._token()) or is_marked or is_vouched or is_new):
                 fcntl.flock(self._descriptor, fcntl.LOCK_UN)  # until the new writer is committed
                 begin_writer(records)
             if records.table.get(b"p") is None:
@@ -121,9 +153,15 @@ class Writer:
         self._store.write(work)
         fcntl.flock(self._descriptor, fcntl.LOCK_SH)
         self._is_held = True
+        if not self._store.shared:
+            log.mark = host.create_mark(self._mark())
+            log.mark[0] = log.head[1]
 
     def suspend(self, is_lost: bool) -> None:
         """Give up the right. The last process leaves a token, unless the files were replaced."""
+        if self._is_held:
+            self._store.log.clear_mark()
+            host.consume_mark(self._mark())
         with suppress(StorageError):
             if self._is_held and not is_lost and self._is_alone():
                 host.leave(self._token())
@@ -137,7 +175,13 @@ class Writer:
         return True
 
     def _token(self) -> str:
-        proof = self._store.log.follow(), self._store.place.inode, BOOT
+        return self._name(self._store.log.follow())
+
+    def _mark(self) -> str:
+        return self._name(self._store.log.id)
+
+    def _name(self, subject: object) -> str:
+        proof = subject, self._store.place.inode, BOOT
         return digest(repr(proof).encode()).hex()[:24]
 
 

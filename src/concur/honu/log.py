@@ -121,6 +121,8 @@ class Log:
         self.held = False
         """Whether this process has the lock, so that `head` is the end of the log."""
         self.head: Cursor = (0, 0)
+        self.mark: memoryview | list[int] = [0]
+        """Receives each record's hash before its write, until another process may append."""
         self._synced = self._filled = 0
         self._folder = self._head_file = -1
         self._starts: list[int] = []
@@ -167,7 +169,7 @@ class Log:
             offset, chain = self.head
         if self._synced != offset and self.durable:
             self.sync()
-        chain = digest(payload, chain ^ offset)
+        self.mark[0] = chain = digest(payload, chain ^ offset)
         marker = SYNCED if self._synced == offset else UNSYNCED
         data = PREFIX.pack(marker, len(payload)) + payload + HASH.pack(chain)
         size = len(data)
@@ -420,8 +422,14 @@ class Log:
             self.unlock()
             raise
 
+    def clear_mark(self) -> None:
+        """Void `mark`, and stop updating it."""
+        self.mark[0] = 0
+        self.mark = [0]
+
     def unlock(self) -> None:
         """Let other processes append."""
+        self.clear_mark()
         self.held = False
         LIBC.flock(self._folder, fcntl.LOCK_UN)
 
@@ -513,6 +521,7 @@ class Log:
 
     def abandon(self) -> None:
         """Release the files without a write. In a forked child, the parent keeps its lock."""
+        self.mark = [0]
         descriptors = self._folder, self._head_file
         self._folder = self._head_file = -1
         self._last = None

@@ -90,6 +90,23 @@ class Driver(driver.Core):
             self.loop.machine.on_pull()
 
 
+@dataclass
+class Mark:
+    """A cell among the tokens of a machine, which a snapshot of its memory therefore includes."""
+
+    machine: Machine
+    name: str
+
+    def __setitem__(self, index, value):
+        self.take()
+        self.machine.tokens.add((self.name, value))
+
+    def take(self):
+        found = {token for token in self.machine.tokens if token[0] == self.name}
+        self.machine.tokens -= found
+        return dict(found).get(self.name, 0)
+
+
 class Simulation(ExitStack):
     """Replaces the operating system inside a `with` block. It is also `identity.host`."""
 
@@ -211,6 +228,12 @@ class Simulation(ExitStack):
 
     def place(self, path):
         return identity.Place(self.machine.inode, self.machine.path.encode())
+
+    def create_mark(self, name):
+        return Mark(self.machine, name)
+
+    def consume_mark(self, name):
+        return Mark(self.machine, name).take()
 
     def leave(self, name):
         self.machine.tokens.add(name)
