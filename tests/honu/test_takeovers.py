@@ -90,6 +90,18 @@ def test_a_child_inherits_no_lock_from_a_thread_that_is_reading(tmp_path):
     assert run(FORKING + script, tmp_path) == ["0"]
 
 
+def test_a_long_path_has_a_socket_without_proc(tmp_path, monkeypatch):
+    monkeypatch.setattr(channel, "DESCRIPTORS", tmp_path / "absent")
+    path = tmp_path / ("d" * 120)
+    (path / channel.FOLDER).mkdir(parents=True)
+    with channel.own() as listener:
+        with channel.address(path, True) as name:
+            listener.bind(name)
+        listener.listen()
+        channel.connect(path, DEADLINE_S).close()
+    assert (path / channel.FOLDER / "socket").is_socket()
+
+
 def test_a_fork_keeps_a_port_that_the_system_has_picked(tmp_path):
     script = """
         db = honu.open(sys.argv[1], shared=True, listen="127.0.0.1:0")

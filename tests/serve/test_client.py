@@ -160,6 +160,21 @@ def test_requests_fail_when_all_nodes_are_down(tmp_path: Path) -> None:
     runs(main)
 
 
+def test_a_client_refuses_another_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        async with nodes(tmp_path), await AsyncClient.connect(tmp_path / "cluster") as c:
+            with monkeypatch.context() as forked:
+                forked.setattr(client_module, "os", SimpleNamespace(getpid=lambda: 0))
+                with pytest.raises(DefiniteError, match="connect after the fork"):
+                    await c.propose(Put("x", 1))
+                with pytest.raises(DefiniteError, match="connect after the fork"):
+                    await c.read(Get("x"), consistency="local")
+                await c.close()
+            assert await c.read(Get("x")) is None
+
+    runs(main)
+
+
 def test_threads_share_a_client_that_has_its_own_loop(tmp_path: Path) -> None:
     async def main() -> None:
         async with nodes(tmp_path):

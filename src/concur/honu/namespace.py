@@ -7,6 +7,7 @@ from typing import Any, TypeAlias, TypeVar
 
 from concur import crdts
 from concur._internal.hooks import hook
+from concur._internal.process import check_fork
 from concur.errors import BadInput, between, whole
 from concur.honu.access import Access
 from concur.honu.errors import TicketTimeout
@@ -268,6 +269,7 @@ class Namespace:
         name, store = qualify(key, self._name), self._store
         if ticket is not None:
             self._await(ticket, name, timeout_s)
+        check_fork()
         with store.read_lock:
             data = get(store, name, _merger(empty))
         return _decode(key, data, empty)
@@ -342,6 +344,7 @@ class Namespace:
         It is also set in a delete that a concurrent edit has beaten.
         """
         name, store = qualify(key, self._name), self._store
+        check_fork()
         with store.read_lock:
             held = current(store, name)
         return with_losses(held)

@@ -127,6 +127,7 @@ class Store(Access):
             return self.table.scan(start, stop, limit, reverse)
 
     def scan_reverse(self, start: bytes, stop: bytes, limit: int) -> list[Row]:
+        check_fork()
         return self.scan(start, stop, limit, reverse=True)
 
     def follow(self) -> None:
