@@ -127,7 +127,6 @@ class Store(Access):
             return self.table.scan(start, stop, limit, reverse)
 
     def scan_reverse(self, start: bytes, stop: bytes, limit: int) -> list[Row]:
-        check_fork()
         return self.scan(start, stop, limit, reverse=True)
 
     def follow(self) -> None:
