@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import threading
 from abc import abstractmethod
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
@@ -9,7 +10,8 @@ from pathlib import Path
 from tempfile import mkdtemp
 
 from concur._internal.paths import FilePath
-from concur.honu.engines.base import Engine, failure, reporting
+from concur.honu.engines.base import Engine, Snapshot, failure, reporting
+from concur.honu.errors import Closed
 from concur.parts.engine import Row, Table
 
 Writes = dict[bytes, bytes | None]
@@ -40,6 +42,33 @@ class Buffer:
         self.writes[key] = None
 
 
+class _LockedSnapshot:
+    """A `Snapshot` that reads `rows` under `lock`, until it is closed."""
+
+    def __init__(self, rows: Snapshot, lock: "threading.RLock", resources: ExitStack) -> None:
+        self._rows, self._lock = rows, lock
+        self._resources = resources
+        self._is_closed = False
+
+    def get(self, key: bytes) -> bytes | None:
+        with self._lock:
+            return self._open_rows().get(key)
+
+    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
+        with self._lock:
+            return self._open_rows().scan(start, stop, limit)
+
+    def close(self) -> None:
+        with self._lock:
+            self._is_closed = True
+            self._resources.close()
+
+    def _open_rows(self) -> Snapshot:
+        if self._is_closed:
+            raise Closed("the snapshot or its engine is closed")
+        return self._rows
+
+
 class BuiltIn(Engine):
     """An engine that hands a transaction's writes to its library in bulk, and reports errors."""
 
@@ -49,6 +78,10 @@ class BuiltIn(Engine):
     def __init__(self, directory: FilePath, durable: bool) -> None:
         super().__init__(directory, durable)
         self._buffer = Buffer(self)
+        self._snapshot_lock = threading.RLock()
+        self._snapshots: set[_LockedSnapshot] = set()
+        self._replaced: list[Buffer] = []
+        """For each snapshot, the rows that later commits have replaced."""
         with ExitStack() as opened:
             self._open(opened)
             self._resources = opened.pop_all()
@@ -82,13 +115,33 @@ class BuiltIn(Engine):
     def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
         return self._scan(start, b"\xff" * 512 if stop is None else stop, limit)
 
+    @contextmanager
+    def read_snapshot(self) -> Iterator[Snapshot]:
+        with self._snapshot_lock, ExitStack() as opened:
+            snapshot = _LockedSnapshot(self._freeze(opened), self._snapshot_lock, opened.pop_all())
+            self._snapshots.add(snapshot)
+        try:
+            yield snapshot
+        finally:
+            snapshot.close()
+            self._snapshots.discard(snapshot)
+
+    def _freeze(self, opened: ExitStack) -> Snapshot:
+        """Return the rows that are committed now, which stay readable until `opened` is unwound."""
+        self._replaced.append(rows := Buffer(self))
+        opened.callback(self._replaced.remove, rows)
+        return rows
+
     def begin(self) -> Table:
         return self._buffer
 
     @reported
     def commit(self) -> None:
-        if self._buffer.writes:
-            self._commit(self._buffer.writes)
+        if writes := self._buffer.writes:
+            with self._snapshot_lock:
+                for rows in self._replaced:
+                    rows.writes |= {key: rows.get(key) for key in writes}
+                self._commit(writes)
         self._buffer.writes = {}
 
     def rollback(self) -> None:
@@ -96,6 +149,8 @@ class BuiltIn(Engine):
 
     @reported
     def close(self) -> None:
+        for snapshot in self._snapshots.copy():
+            snapshot.close()
         self._resources.close()
 
 

@@ -4,7 +4,7 @@ import random
 import tempfile
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 
@@ -20,7 +20,8 @@ def check_engine(engine: str | type[Engine]) -> None:
     """Test that an engine keeps the contract of `Engine`, in temporary directories.
 
     The checks cover order, bounds and limits, transactions against a model, large values,
-    reopening, and use from several threads. They cannot tell whether a commit reaches the disk.
+    reopening, snapshots, and use from several threads. They cannot tell whether a commit reaches
+    the disk.
 
     Parameters
     ----------
@@ -37,7 +38,12 @@ def check_engine(engine: str | type[Engine]) -> None:
     >>> check_engine("sqlite")
     """
     kind = engine_class(engine)
-    checks = (_transactions_match_a_model, _commits_survive_reopening, _readers_see_commits)
+    checks = (
+        _transactions_match_a_model,
+        _commits_survive_reopening,
+        _readers_see_commits,
+        _snapshots_keep_their_state,
+    )
     for check in checks:
         for durable in (True, False):
             with tempfile.TemporaryDirectory() as directory:
@@ -126,3 +132,31 @@ def _readers_see_commits(open_engine: Opener) -> None:
                 _expect("a scan during a commit", pairs, [(key, pairs[0][1]) for key in keys])
         writing.result()
         _expect("the last commit", engine.get(keys[0]), b"%d" % (rounds - 1))
+
+
+def _snapshots_keep_their_state(open_engine: Opener) -> None:
+    """Snapshots that open during a transaction show the state before it, on any thread."""
+    rng, committed = random.Random(3), dict[bytes, bytes]()
+
+    def commit_beside_a_new_snapshot() -> tuple[Snapshot, dict[bytes, bytes]]:
+        table, before = engine.begin(), dict(committed)
+        try:
+            for key in rng.sample(_KEYS, 6):
+                committed[key] = rng.randbytes(rng.choice([0, 20, 5000]))
+                table.put(key, committed[key])
+            table.delete(key)
+            del committed[key]
+            snapshot = opened.enter_context(engine.read_snapshot())
+            engine.commit()
+        finally:
+            engine.rollback()
+        return snapshot, before
+
+    with closing(open_engine()) as engine, ThreadPoolExecutor(1) as pool:
+        for _ in range(2 if engine.has_snapshots else 0):  # the second round may reuse resources
+            with ExitStack() as opened:
+                # On a timeout, leaving the snapshots releases the commit that they block.
+                taken = [pool.submit(commit_beside_a_new_snapshot).result(60) for _ in range(4)]
+                for snapshot, model in taken * 5:
+                    _compare("in a snapshot", snapshot, model, rng)
+                _compare("beside snapshots", engine, committed, rng)

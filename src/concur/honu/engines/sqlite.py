@@ -15,7 +15,7 @@ from pathlib import Path
 
 import msgspec
 
-from concur.honu.engines.base import failure
+from concur.honu.engines.base import Snapshot, failure
 from concur.honu.engines.built_in import Buffer, BuiltIn, Writes, reported, scratch
 from concur.honu.engines.locks import anchored, lasting_lock
 from concur.parts.engine import Row, Table
@@ -73,6 +73,25 @@ class _Writer(Buffer):
             self.execute(_PUT.format(",".join(["(?, ?)"] * (len(cells) // 2))), cells)
 
 
+class _Frozen:
+    """A `Snapshot` in a read transaction of `connection`."""
+
+    def __init__(self, directory: Path, connection: sqlite3.Connection) -> None:
+        self.directory, self._execute = directory, connection.execute
+        self._query = _OLD_SCAN if _load_old_journal(connection) else _SCAN
+        self._execute("BEGIN")
+        self.get(b"")  # the first read fixes the state
+
+    def get(self, key: bytes) -> bytes | None:
+        return dict(self.scan(key, key + b"\0", 1)).get(key)
+
+    @reported
+    def scan(self, start: bytes, stop: bytes | None, limit: int) -> list[Row]:
+        return [
+            *self._execute(self._query, (start, b"\xff" * 512 if stop is None else stop, limit))
+        ]
+
+
 class SQLite(BuiltIn):
     """The `sqlite` engine. See `Engine` for the parameters."""
 
@@ -88,6 +107,7 @@ class SQLite(BuiltIn):
             return
         opened.enter_context(lasting_lock(file, fcntl.F_WRLCK, _PENDING_BYTE, 1))
         file = opened.enter_context(anchored(self.directory)) / file.name
+        self._file = file
         writer = _connect(opened, file)
         writer.executescript(  # on macOS, a plain fsync stops at the drive's cache
             f"PRAGMA fullfsync = ON; PRAGMA synchronous = {'FULL' if self.durable else 'NORMAL'};"
@@ -119,6 +139,14 @@ class SQLite(BuiltIn):
             return self._get(key) if self._is_old else _get(self._reader, key)
         except Exception as error:
             raise failure(self.directory, error) from error
+
+    read_snapshot = BuiltIn.read_snapshot  # `has_snapshots` looks for it beside `get`
+
+    @reported
+    def _freeze(self, opened: ExitStack) -> Snapshot:
+        if self._read_only:
+            return Buffer(self)
+        return _Frozen(self.directory, _connect(opened, self._file))
 
     def _get(self, key: bytes) -> bytes | None:
         if self._is_old:
