@@ -248,3 +248,22 @@ def test_list_escapes_keys_and_needs_no_merge_function(tmp_path):
         assert len(db.siblings(key)) == 2
     assert concur("honu", "list", str(tmp_path)).stdout == "two\\nlines\\x1b[2J\n"
     assert concur_json("honu", "list", str(tmp_path))["keys"] == [key]
+
+
+def test_a_database_is_encrypted_and_used_with_a_key_file(tmp_path):
+    data, copy, file = str(tmp_path / "data"), str(tmp_path / "copy"), tmp_path / "key"
+    key = "--key-file", str(file)
+    concur("honu", "put", data, "k", "1")
+    assert "No such file" in refused("honu", "encrypt", data, *key)
+    file.write_bytes(b"password\n")
+    assert "exactly 32 bytes" in refused("honu", "encrypt", data, *key)
+    file.write_bytes(os.urandom(32))
+    assert "concur honu encrypt" in refused("honu", "get", data, "k", *key)
+    assert "is encrypted" in concur("honu", "encrypt", data, *key).stdout
+    with serving(data, *key):
+        assert "--key-file" in refused("honu", "backup", data, copy)
+        concur("honu", "put", data, "l", "2", *key)
+        concur("honu", "backup", data, copy, *key)
+    assert concur("honu", "list", copy, *key).stdout.split() == ["k", "l"]
+    file.write_bytes(os.urandom(32))
+    assert "wrong encryption key" in refused("honu", "get", copy, "k", *key)

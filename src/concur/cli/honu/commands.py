@@ -13,6 +13,7 @@ import msgspec
 
 from concur._internal.text import plain
 from concur.cli.declarations import Options, argument, option
+from concur.cli.honu.key_file import HELP, KEY_FILE, read_key_file
 from concur.cli.options import (
     JSON,
 )
@@ -107,6 +108,14 @@ concur honu get backups/monday users/ann
 
 Exit status: 0 once the backup is on disk, 2 if it failed, 3 if the application did not answer."""
 
+ENCRYPT_EXAMPLES = """Examples:
+
+concur honu encrypt data --key-file honu.key
+
+concur honu get data users/ann --key-file honu.key
+
+To create a key: (umask 077; head -c 32 /dev/urandom > honu.key)"""
+
 ORIGIN = "counter", "replica", "region", "written (UTC)"
 SHOWN_BYTES_MAX = 60
 
@@ -137,12 +146,12 @@ class Wait(Options):
         return {"ticket": ticket, "timeout_s": self.timeout}
 
 
-def get(at: Location, wait: Wait, json: bool = JSON) -> int:
+def get(at: Location, wait: Wait, json: bool = JSON, key_file: Path | None = KEY_FILE) -> int:
     """Print a key's value: as escaped text on a terminal, and otherwise byte for byte."""
     from concur.honu import Unmerged
 
     after = wait.arguments()
-    with _open(at.directory) as db:
+    with _open(at.directory, key_file) as db:
         try:
             value = db.namespace(at.namespace).get(at.key, **after)
         except Unmerged:
@@ -168,13 +177,14 @@ def put(
     *,
     wait: Wait,
     json: bool = JSON,
+    key_file: Path | None = KEY_FILE,
 ) -> None:
     """Write a value, and print the write's ticket. A missing database is created."""
     if (value is None) == (file is None):
         raise BadInput("expected either a value or --file")
     data = os.fsencode(value or "") if file is None else _read_value(file)
     after = wait.arguments()
-    with _open(at.directory, writes=True, creates=True) as db:
+    with _open(at.directory, key_file, writes=True, creates=True) as db:
         keys = db.namespace(at.namespace)
         if any(_is_crdt(each.value) for each in keys.siblings(at.key)) and not _is_crdt(data):
             raise BadInput(
@@ -185,10 +195,10 @@ def put(
     _print_ticket(written.encode(), json)
 
 
-def delete(at: Location, wait: Wait, json: bool = JSON) -> None:
+def delete(at: Location, wait: Wait, json: bool = JSON, key_file: Path | None = KEY_FILE) -> None:
     """Delete a key, and print the write's ticket."""
     after = wait.arguments()
-    with _open(at.directory, writes=True) as db:
+    with _open(at.directory, key_file, writes=True) as db:
         written = db.namespace(at.namespace).delete(at.key, **after)
     _print_ticket(written.encode(), json)
 
@@ -204,14 +214,16 @@ def list_keys(
     *,
     wait: Wait,
     json: bool = JSON,
+    key_file: Path | None = KEY_FILE,
 ) -> None:
     """List keys in order, one to a line, with control characters escaped."""
     from concur.cli.honu.control import opened
+    from concur.honu.keys import Encryption
 
     if limit is not None:
         whole("--limit", limit, 1, 2**31)
     after = wait.arguments()
-    with opened(directory, values=False) as db:
+    with opened(directory, values=False, encryption=Encryption(read_key_file(key_file))) as db:
         pairs = db.namespace(namespace).iter(
             prefix, start=start, stop=stop, limit=limit and limit + 1, reverse=reverse, **after
         )
@@ -227,13 +239,16 @@ def list_keys(
 
 
 def history(
-    at: Location, limit: int | None = option("The most versions to show."), json: bool = JSON
+    at: Location,
+    limit: int | None = option("The most versions to show."),
+    json: bool = JSON,
+    key_file: Path | None = KEY_FILE,
 ) -> int:
     """Show the versions of a key: the current ones, then the rest, newest first."""
 
     if limit is not None:
         whole("--limit", limit, 1, 2**31)
-    with _open(at.directory) as db:
+    with _open(at.directory, key_file) as db:
         found = db.namespace(at.namespace).history(at.key, limit)
     rows, versions = [], []
     for each in found:
@@ -257,10 +272,11 @@ def lost(
     prefix: str = argument("The start of the keys.", default=""),
     namespace: str = NAMESPACE,
     json: bool = JSON,
+    key_file: Path | None = KEY_FILE,
 ) -> None:
     """List the writes that lost a conflict, the latest first. `history` shows their values."""
 
-    with _open(directory) as db:
+    with _open(directory, key_file) as db:
         found = db.namespace(namespace).lost_writes(prefix)
     if json:
         writes = [{"key": w.key, "lost_ns": w.lost_ns, **_json_version(w.version)} for w in found]
@@ -271,10 +287,10 @@ def lost(
         print("no lost writes")
 
 
-def status(directory: Path = DIRECTORY, json: bool = JSON) -> int:
+def status(directory: Path = DIRECTORY, json: bool = JSON, key_file: Path | None = KEY_FILE) -> int:
     """Show a site's conflicts and its peers, with their state, lag and the bandit's estimates."""
 
-    with _open(directory) as db:
+    with _open(directory, key_file) as db:
         found = msgspec.to_builtins(db.status())
     error, peers = found["replication_error"], found["peers"]
     if json:
@@ -301,9 +317,10 @@ def status(directory: Path = DIRECTORY, json: bool = JSON) -> int:
 def remove(
     directory: Path = DIRECTORY,
     replica: str = argument("The replica's id, from concur honu status."),
+    key_file: Path | None = KEY_FILE,
 ) -> None:
     """Remove another replica for good, so that tombstones no longer wait for it."""
-    with _open(directory, writes=True) as db:
+    with _open(directory, key_file, writes=True) as db:
         db.remove_member(replica)
     print(f"removed replica {replica}")
 
@@ -311,16 +328,17 @@ def remove(
 def accept(
     directory: Path = DIRECTORY,
     address: str = argument("An address that the site has as a --peer."),
+    key_file: Path | None = KEY_FILE,
 ) -> None:
     """Merge with the next site that answers at a peer's address, as after its disk was replaced."""
-    with _open(directory, writes=True) as db:
+    with _open(directory, key_file, writes=True) as db:
         db.accept_peer(address)
     print(f"the next site that answers at {address} will be accepted")
 
 
-def rejoin(directory: Path = DIRECTORY) -> None:
+def rejoin(directory: Path = DIRECTORY, key_file: Path | None = KEY_FILE) -> None:
     """Make a removed site a new member, which hands over its unreplicated writes."""
-    with _open(directory, writes=True) as db:
+    with _open(directory, key_file, writes=True) as db:
         db.rejoin()
         replica = db.replica
     print(f"rejoined as replica {replica}")
@@ -330,11 +348,12 @@ def backup(
     directory: Path = DIRECTORY,
     destination: Path = argument("A new or empty directory for the backup."),
     json: bool = JSON,
+    key_file: Path | None = KEY_FILE,
 ) -> None:
     """Copy a consistent state of a database, even while it is open. The copy opens as a site."""
 
     path = os.fsencode(destination.absolute())
-    with _open(directory) as db:
+    with _open(directory, key_file) as db:
         db.backup(destination.absolute())
     if json:
         print_json({"backup": path.decode(errors="backslashreplace")})
@@ -342,12 +361,27 @@ def backup(
         print(f"backed up to {_text(path)}")
 
 
+def encrypt(
+    directory: Path = DIRECTORY, key_file: Path = option(HELP, "FILE", default=...)
+) -> None:
+    """Encrypt a database that no process has open. From then on, it opens only with the key."""
+    with _open(directory, key_file, writes=True, converts=True):
+        print(f"{_text(os.fsencode(directory))} is encrypted; its earlier backups are not")
+
+
 def _open(
-    directory: Path, writes: bool = False, creates: bool = False
+    directory: Path,
+    key_file: Path | None,
+    writes: bool = False,
+    creates: bool = False,
+    converts: bool = False,
 ) -> AbstractContextManager["Database"]:
     from concur.cli.honu.control import opened
+    from concur.honu.keys import Encryption
 
-    return opened(directory, writes, creates)
+    return opened(
+        directory, writes, creates, encryption=Encryption(read_key_file(key_file), converts)
+    )
 
 
 def _is_crdt(value: bytes) -> bool:

@@ -12,6 +12,7 @@ from concur.errors import BadInput, ConcurError
 from concur.honu import Database, TicketTimeout
 from concur.honu.access import T
 from concur.honu.directory import ENGINE, MANIFEST, expand_home
+from concur.honu.keys import Encryption
 from concur.honu.policies import Policies
 from concur.honu.services import Wanted
 from concur.honu.sharing.channel import FOLDER as FOLDER
@@ -22,7 +23,11 @@ from concur.honu.sharing.handle import Handle
 
 @contextmanager
 def opened(
-    path: Path, writes: bool = False, creates: bool = False, values: bool = True
+    path: Path,
+    writes: bool = False,
+    creates: bool = False,
+    values: bool = True,
+    encryption: Encryption | None = None,
 ) -> Iterator[Database]:
     """Yield the database at `path`. A timeout ends the command; other errors become BadInput.
 
@@ -35,7 +40,9 @@ def opened(
         is_new = not (path / MANIFEST).exists()
         if is_new and not creates and not (path / ENGINE).is_dir():
             raise BadInput(f"{path}: holds no Honu database; `put` and `serve` create one")
-        wanted = Wanted(path.absolute(), Policies(None, None, None, None, False), {})
+        wanted = Wanted(
+            path.absolute(), Policies(None, None, None, None, False), {}, encryption=encryption
+        )
         handle = _Command(wanted, Rank.COMMAND if writes else Rank.READER)
         policies = Policies(None, None, None, None if values else lambda siblings: b"", False)
         with Database(handle, policies) as db:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from concur._internal.loggers import log_to_stderr
 from concur.cli.declarations import OUTPUT, Options, Panel, argument
+from concur.cli.honu.key_file import HELP, read_key_file
 from concur.errors import BadInput
 
 COMMON = ("listen", "peers", "name", "tls")
@@ -76,6 +77,7 @@ def serve(
     clock: list[str] | None = STORE.option(
         "Order concurrent writes under this prefix by time; repeatable.", "PREFIX"
     ),
+    key_file: Path | None = STORE.option(HELP, "FILE"),
     verbose: bool = OUTPUT.switch("Log links and members too.", flag="--verbose -v"),
 ) -> None:
     """Replicate a database until Ctrl-C or SIGTERM."""
@@ -96,6 +98,7 @@ def serve(
             directory,
             prefixes=[*prefix] if prefix else None,
             conflicts=by_prefix or conflicts,
+            encryption_key=read_key_file(key_file),
             **vars(site),
         )
     except (BadInput, honu.StorageError) as error:

@@ -1,0 +1,28 @@
+"""`--key-file`. No option takes the key itself, since other users can read a command line."""
+
+from pathlib import Path
+
+from concur.cli.declarations import option
+from concur.errors import BadInput
+
+HELP = "A file that holds the database's encryption key: 32 random bytes."
+KEY_FILE = option(HELP, "FILE")
+
+
+def read_key_file(file: Path | None) -> bytes | None:
+    """Return the key in `file`, if there is a file. Raises BadInput."""
+    from concur.honu.cipher import KEY_BYTES
+
+    if file is None:
+        return None
+    try:
+        with file.open("rb") as stream:
+            key = stream.read(KEY_BYTES + 1)
+    except OSError as error:
+        raise BadInput(f"--key-file {file}: {error.strerror}") from None
+    if len(key) != KEY_BYTES:
+        raise BadInput(
+            f"--key-file {file}: expected exactly {KEY_BYTES} bytes, as from "
+            f"`head -c {KEY_BYTES} /dev/urandom`"
+        )
+    return key
