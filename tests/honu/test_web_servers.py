@@ -8,11 +8,12 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
+from types import SimpleNamespace
 
 import pytest
 
 from concur import honu
-from tests.honu.helpers import DEADLINE_S, run
+from tests.honu.helpers import DEADLINE_S, ENGINES, run
 from tests.polling import until
 
 APP = """
@@ -94,6 +95,14 @@ def test_all_requests_are_stored_across_a_reload(tmp_path, name):
         assert db.get("count") == b"1000"
         if name == "pyuwsgi":
             assert db.get("threads") == b"1"
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_master_warns_of_an_engine_that_is_not_fork_safe(open_db, monkeypatch, caplog, engine):
+    master = SimpleNamespace(worker_id=lambda: 0, masterpid=os.getpid)
+    monkeypatch.setitem(sys.modules, "uwsgi", master)
+    open_db(engine=engine, shared=True)
+    assert ("--lazy-apps" in caplog.text) == (engine in ("rocksdb", "leveldb"))
 
 
 @pytest.mark.parametrize("shared", [False, True])

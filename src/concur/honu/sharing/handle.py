@@ -179,6 +179,13 @@ class Handle(Access):
         _handles.add(self)
         if self._rests:
             self._rest()
+        elif forbids_idle_threads():
+            logger.warning(
+                "%s: the engine %s is not fork-safe, so uWSGI's workers may hang or crash; start "
+                "uWSGI with --lazy-apps and --enable-threads",
+                self.path,
+                self.engine_name,
+            )
 
     def _reset(self) -> None:
         """Create the state that a forked child must not inherit."""
