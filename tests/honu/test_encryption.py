@@ -11,6 +11,7 @@ import pytest
 
 from concur import BadInput, honu
 from concur.honu.cipher import SALT_BYTES, Cipher
+from concur.honu.engines import engine_class
 from concur.honu.engines.base import transaction
 from concur.honu.engines.sqlite import SQLite
 from concur.honu.log import Log
@@ -267,3 +268,16 @@ def test_an_open_database_is_not_converted(open_db):
 @pytest.mark.parametrize(("name", "options"), [("key", KEYED), ("own", OWN)])
 def test_the_stored_format_still_opens(tmp_path, name, options):
     assert read(extract("honu-5", tmp_path) / name, **options) == DATA | {"unfolded": b"1"}
+
+
+@pytest.mark.parametrize("state", ["closed", "crashed"])
+@pytest.mark.parametrize("name", ["sqlite", "rocksdb"])
+def test_a_migration_survives_a_kill_after_it_commits_the_key(tmp_path, name, state):
+    class Derived(engine_class(name)):
+        def commit(self):
+            super().commit()
+            if not killed.exists():
+                shutil.copytree(path, killed)
+
+    path, killed = extract("honu-2", tmp_path) / name / state, tmp_path / "killed"
+    assert read(path, engine=Derived) == read(killed, engine=Derived) != {}

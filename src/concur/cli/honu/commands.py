@@ -67,8 +67,8 @@ concur honu list data users/ --start users/bob --limit 100
 
 concur honu list data orders/ --reverse --limit 10
 
-With --json, keys are exact, and next is the --start of the next page (with --reverse, its --stop),
-or null on the last page.
+With --json, keys are exact, and next is the --start of the next page (with --reverse, its \
+--stop), or null on the last page.
 
 Exit status: 0, even if no key matches, 2 for bad input, 3 if the ticket timed out."""
 
