@@ -1,30 +1,62 @@
-"""Folding the tail into the engine's pages, and cleaning the log behind it."""
+"""Folding the tail into the engine's pages, and cleaning the log behind it.
+
+A fold that is large for the memory or the disk commits in parts. Only the last moves the root's
+cursor, so the tail hides the rows of the others, also when it is replayed after a crash.
+"""
 
 import threading
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from itertools import pairwise
+from math import ceil
 from time import monotonic, sleep
 from typing import Any, cast
 
 from concur.honu.engines import Engine
-from concur.honu.entries import derive, encode
+from concur.honu.engines.built_in import Housekeeping
+from concur.honu.entries import current_address, derive, encode
+from concur.honu.errors import StorageError
 from concur.honu.pages import Checkpoint, PageWriter, Root
-from concur.honu.pages.layout import FEED, HISTORY
+from concur.honu.pages.layout import CURRENT, FEED, HISTORY
+from concur.honu.sealing import SealedEngine
+from concur.honu.space import PLENTY_BYTES, Space, is_full
 from concur.honu.tail import Tail, released
-from concur.parts.engine import LOST, Table
+from concur.parts.engine import LOST, Table, walk
 from concur.protocols.honu.feed import Feed, Ring
+from concur.protocols.honu.versions import unpack
 
 FOLD_BYTES = 12 << 20
-"""The tail's memory at which a fold begins."""
+"""The tail's memory at which a fold begins in a small store."""
+SCALE_MAX = 4
+PART_BYTES_MIN = 64 << 10
+PART_BYTES_MAX = 32 << 20
+"""The pages that a fold writes in one commit. Most engines hold them in memory."""
 FULL_RATIO = 1.5
 """Writers wait for the fold once the tail is this many times as large."""
 FOLD_INTERVAL_S = 30.0
 KEPT_BYTES_MAX = 64 << 20
 """The most folded log that is kept for peers and repairs."""
+CHANGE_ROOM_BYTES = 256
+"""The feed keeps one change for this much free space, and at least `CHANGES_MIN`."""
+CHANGES_MIN = 1024
 SMALL_CHANGE_BYTES = 512
 """Changes of this mean size stay in the log while watches may read them: a copy saves little."""
+
+
+def scale(tail: Tail) -> int:
+    """Return the multiple of `FOLD_BYTES` at which to fold.
+
+    Scattered changes rewrite most pages in each fold, so a larger store folds more at once.
+    """
+    return max(1, min(tail.pages.root.data_bytes >> 20, SCALE_MAX))
+
+
+def is_value(key: bytes, row: Any) -> bool:
+    """Return whether a write stores a current value, and not a tombstone or bookkeeping."""
+    if not (row and key.startswith(CURRENT)):
+        return False
+    return bool(row[0]) or not all(each.version.tombstone for each in unpack(row))
 
 
 class Folder:
@@ -45,8 +77,14 @@ class Folder:
         self.upkeep: Callable[[], object] = lambda: None
         """Called by the folding thread, once in each `FOLD_INTERVAL_S`."""
         self._scrubbed = tail.pages.root.scrubbed
+        self._durable_offset = tail.pages.root.cursor[0]
+        """How far the log is folded. The pages may also show a commit whose sync failed."""
         self._tail = tail
         self._engine = engine
+        inner = engine.inner if isinstance(engine, SealedEngine) else engine
+        self._files = Housekeeping(inner, tail.lock)
+        self._work_bytes = self._files.work_bytes()
+        self._space = Space(tail.log.folder)
         self._check = check
         self._due = threading.Event()
         self._thread: threading.Thread | None = None
@@ -88,15 +126,85 @@ class Folder:
             self._due.clear()
 
     def make_room(self) -> None:
-        """Have the tail folded. If it is full, wait for that, and raise what folding raises."""
+        """Have the tail folded if that is due, and wait for it if the tail or the disk is full.
+
+        Raises what folding raises, or StorageError if the disk has no room for new values.
+        """
+        tail = self._tail
+        due_bytes = FOLD_BYTES * scale(tail)
+        if tail.size_bytes >= due_bytes or tail.pages.repaired:
+            self._request_fold(FULL_RATIO * due_bytes)
+        if self._shortfall_bytes():
+            with released(tail.lock), self.lock:
+                self._require_room()
+        if self.lock.acquire(blocking=False):  # or the fold does it
+            try:
+                self._resize_reserve()
+            finally:
+                self.lock.release()
+
+    def _request_fold(self, full_bytes: float) -> None:
         if not self._thread:
             self.fold()
-        elif self._tail.size_bytes >= FULL_RATIO * FOLD_BYTES:
+        elif self._tail.size_bytes >= full_bytes:
             with released(self._tail.lock), self.lock:
-                if self._tail.size_bytes >= FULL_RATIO * FOLD_BYTES:
+                if self._tail.size_bytes >= full_bytes:
                     self.fold()
         elif not self._due.is_set() and not self.error:
             self._due.set()
+
+    def _shortfall_bytes(self) -> int:
+        return self._space.shortfall_bytes(2 * self._tail.size_bytes + self._work_bytes)
+
+    def _require_room(self) -> None:
+        self._work_bytes = self._files.work_bytes()
+        if not self._shortfall_bytes():
+            return
+        self.fold(purge=len(self._tail.log.segments()) > 1)
+        if lacking := self._shortfall_bytes():
+            raise self._full(lacking)
+
+    def _require_fit(self, writer: PageWriter, writes: dict[bytes, Any]) -> None:
+        """Refuse a fold that cannot finish, since its parts would take the room for deletes."""
+        rows = sorted((key, row) for key, row in writes.items() if type(row) is bytes)
+        growth = sum(len(row) - len(writer.get(key) or b"") for key, row in rows)
+        room = self._space.available_bytes() + max(0, -self._files.work_bytes())
+        if growth > room:
+            raise self._full(growth - room)
+
+    def _full(self, lacking_bytes: int) -> StorageError:
+        return StorageError(
+            f"{self._tail.pages.path}: the disk is full, except for the room that deletes need. "
+            f"Free over {ceil(lacking_bytes / 1e6)} MB so that it is not full, or delete keys and "
+            'call `maintain`; to drop past versions, open with retention="one", reconfigure=True'
+        )
+
+    def _resize_reserve(self) -> None:
+        if (size := self._space.reserve_target_bytes()) != self._space.reserved_bytes():
+            self._check()
+            self._space.reserve(size)
+
+    @contextmanager
+    def _using_engine(self) -> Iterator[None]:
+        """Prepare the engine for writing, and lend it the reserve if the disk is nearly full."""
+        self._check()
+        try:
+            self.busy_thread = threading.get_ident()
+            if self._space.available_bytes() < PLENTY_BYTES:
+                self._space.release()
+            self._files.resume()
+            yield
+            self._work_bytes = self._files.work_bytes()
+        finally:
+            self.busy_thread = None
+            self._resize_reserve()
+
+    def shrink(self) -> None:
+        """Fold, and give the engine's unused space back to the file system."""
+        with released(self._tail.lock), self.lock:
+            self.fold()
+            with self._using_engine():
+                self._files.shrink()
 
     def scrub(self, duration_s: float) -> None:
         """Verify further pages in the engine, at most up to the last, and replace damaged ones."""
@@ -116,7 +224,7 @@ class Folder:
                 self.fold()
 
     def fold(self, purge: bool = False) -> None:
-        """Move the tail into the engine in one commit, replace damaged pages, and clean the log.
+        """Move the tail into the engine, replace damaged pages, and clean the log.
 
         With `purge`, keep none of the folded log.
         """
@@ -125,32 +233,65 @@ class Folder:
             tail.replay()
             if not (tail.size_bytes or pages.repaired or purge):
                 return
-            self._check()
-            try:
-                self.busy_thread = threading.get_ident()
-                with tail.lock:
-                    pages.refresh()  # a commit that raised may have been applied
-                    tail.recent = {}
-                    now, chain = Checkpoint(tail.head, tail.applied), tail.chain
-                    writes, size = tail.writes.copy(), tail.size_bytes
-                root = self._commit(writes, now, chain, purge)
-                with tail.lock:
-                    pages.adopt(root)
-                    tail.replace_writes(tail.recent)
-                    tail.size_bytes -= size
-            finally:
-                self.busy_thread = None
-                with tail.lock:
-                    tail.recent = None
-            tail.log.drop_before(root.checkpoints[0].offset)
+            with self._using_engine():
+                try:
+                    self._fold(purge, self._space.available_bytes())
+                except StorageError as error:
+                    if not is_full(error):
+                        raise
+                    self._space.release()
+                    tail.log.drop_before(self._durable_offset)  # peers can compare digests instead
+                    self._files.resume()
+                    self._files.shrink()
+                    self._fold(purge=True, room_bytes=0)
             self.error = None
 
-    def _commit(self, writes: dict[bytes, Any], now: Checkpoint, chain: int, purge: bool) -> Root:
+    def _fold(self, purge: bool, room_bytes: int) -> None:
+        tail, pages = self._tail, self._tail.pages
+        if is_tight := room_bytes < PLENTY_BYTES:
+            self._files.trim()
+        try:
+            with tail.lock:
+                pages.refresh()  # a commit that raised may have been applied
+                tail.recent = {}
+                now, chain = Checkpoint(tail.head, tail.applied), tail.chain
+                writes, size = tail.writes.copy(), tail.size_bytes
+            root = self._commit(writes, now, chain, purge, room_bytes)
+            with tail.lock:
+                pages.adopt(root)
+                tail.replace_writes(tail.recent)
+                tail.size_bytes -= size
+        finally:
+            with tail.lock:
+                tail.recent = None
+        self._durable_offset = now.offset
+        tail.log.drop_before(root.checkpoints[0].offset)
+        if is_tight:
+            self._files.trim()
+
+    def _commit(
+        self, writes: dict[bytes, Any], now: Checkpoint, chain: int, purge: bool, room_bytes: int
+    ) -> Root:
+        def commit_part(root: Root) -> Table:
+            self._check()
+            self._engine.commit()
+            with self._tail.lock:
+                self._tail.pages.adopt(root)
+            if room_bytes < PLENTY_BYTES:
+                self._files.trim()
+            return self._engine.begin()
+
         self._tail.log.sync()  # the engine must never be ahead of the log
         try:
             writer = PageWriter(self._tail.pages, self._engine.begin())
+            part_bytes = min(max(room_bytes // 16, PART_BYTES_MIN), PART_BYTES_MAX)
+            writer.commit_in_parts(part_bytes, commit_part)
+            if room_bytes < 2 * self._tail.size_bytes:
+                _write(writer, _take_deletes(writes))
+                writer.end_part()
+                self._require_fit(writer, writes)
             _write(writer, writes)
-            kept = self._clean(writer, now, purge)
+            kept = self._clean(writer, now, purge, room_bytes)
             _replace_damaged(writer)
             root = writer.finish(
                 cursor=now.cursor,
@@ -166,7 +307,9 @@ class Folder:
             self._engine.rollback()
             raise
 
-    def _clean(self, writer: PageWriter, now: Checkpoint, purge: bool) -> tuple[Checkpoint, ...]:
+    def _clean(
+        self, writer: PageWriter, now: Checkpoint, purge: bool, room_bytes: int
+    ) -> tuple[Checkpoint, ...]:
         """Return the checkpoints to keep, and copy what watches need of the rest to the ring.
 
         A peer gains nothing from much more log than there is data, since it can copy that instead.
@@ -177,17 +320,35 @@ class Folder:
         kept += (now,)
         feed_max = Feed(table := cast(Table, writer)).settings.feed_max
         ring = Ring(table, feed_max)
-        oldest = now.position - feed_max
+        fitting = max(room_bytes // CHANGE_ROOM_BYTES, CHANGES_MIN)
+        oldest = now.position - min(feed_max, fitting)
+        if fitting < min(feed_max, now.position):
+            slots = {ring.slot(position + 1) for position in range(oldest, now.position)}
+            writer.update([(key, None) for key, _ in walk(table, FEED) if key not in slots])
         for start, end in pairwise(kept):
             count = end.position - start.position
             is_small = end.offset - start.offset < SMALL_CHANGE_BYTES * count
             is_recent = now.offset - start.offset <= min(2 * root.data_bytes, KEPT_BYTES_MAX)
-            if not purge and (is_recent or (is_small and end.position > oldest)):
+            fits = now.offset - start.offset <= room_bytes // 4
+            if fits and not purge and (is_recent or (is_small and end.position > oldest)):
                 break
             changes = self._tail.entries.changes(root, max(start.position, oldest), end.position)
             writer.update(sorted([(ring.slot(each.position), encode(each)) for each in changes]))
             kept = kept[1:]
         return kept
+
+
+def _take_deletes(writes: dict[bytes, Any]) -> dict[bytes, Any]:
+    """Remove and return the writes that free space, unless the history needs the old row first."""
+    retired = {
+        current_address(k) for k, row in writes.items() if k[:1] == HISTORY and row is not None
+    }
+    deletes = [
+        key
+        for key, row in writes.items()
+        if row is None or (key.startswith(CURRENT) and not is_value(key, row))
+    ]
+    return {key: writes.pop(key) for key in deletes if key not in retired}
 
 
 def _write(writer: PageWriter, writes: dict[bytes, Any]) -> None:

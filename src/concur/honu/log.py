@@ -116,7 +116,7 @@ class Log:
         self.directory, self.durable, self.read_only = directory, durable, read_only
         self.waiting: Callable[[], object] = lambda: None
         """Called repeatedly while another process holds the lock."""
-        self.segment_bytes = SEGMENT_BYTES
+        self.segment_bytes = self._fitted_bytes = SEGMENT_BYTES
         self.id = b""
         self.held = False
         """Whether this process has the lock, so that `head` is the end of the log."""
@@ -158,7 +158,18 @@ class Log:
         install(directory, name_of(offset), pack_header(id, start))
         install(directory, HEAD, seal(PUBLISHED.pack(offset, chain, offset, offset, 0)))
 
+    @property
+    def folder(self) -> int:
+        """The descriptor of the log's folder."""
+        return self._folder
+
     # Writing
+
+    def fit_segments(self, available_bytes: int) -> None:
+        """Use smaller segments on a disk that is nearly full, since the last cannot be dropped."""
+        size = min(max(available_bytes // 16, FILL_BYTES_MAX // 4), SEGMENT_BYTES)
+        if size != self._fitted_bytes:
+            self.segment_bytes = self._fitted_bytes = size
 
     def append(self, payload: bytes) -> Cursor:
         """Commit a record, and return the new head. After an exception, `head` tells if it did."""

@@ -2,8 +2,10 @@
 
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from time import monotonic, time_ns
 
+from concur.honu.errors import StorageError
 from concur.honu.store import Store
 from concur.protocols.honu.history import prunes
 from concur.protocols.honu.versions import Vector
@@ -57,7 +59,19 @@ class Maintenance:
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="honu-maintenance", daemon=True)
         self._thread.start()
+        self._hurrying = threading.Lock()
+        store.on_full = self._sweep_now
         store.services.callback(self._stop)
+
+    def _sweep_now(self) -> None:
+        """Finish a sweep in a writer's thread, before tombstones take the last of the disk."""
+        if self._hurrying.acquire(blocking=False):  # the sweep's own writes come here too
+            try:
+                with suppress(StorageError):
+                    while self._store.write(lambda records: records.maintain(time_ns())):
+                        pass
+            finally:
+                self._hurrying.release()
 
     def _run(self) -> None:
         pause_s = min(FIRST_SWEEP_S, self._interval_s)

@@ -36,6 +36,7 @@ from concur.honu.policies import Choose
 from concur.honu.salvage import salvage
 from concur.honu.sealing import Sealing
 from concur.honu.sharing.guest import Guest
+from concur.honu.space import make_room_to_open
 from concur.honu.store import Store
 from concur.honu.tail import Tail
 from concur.parts.engine import MemoryTable, Table, walk
@@ -287,6 +288,7 @@ class Files:
         self._engine = ExitStack()
         if self.read_only:
             return sealing.wrap(self._engine.enter_context(reading(kind, folder)))
+        make_room_to_open(self.directory.path / LOG)
         self._engine.callback(self.directory.give_to_owner)
         return sealing.wrap(self._engine.enter_context(closing(kind(folder, True))))
 

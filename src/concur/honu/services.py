@@ -263,6 +263,7 @@ class Services:
         for _ in range(2):  # the first pass may only finish a sweep that had already begun
             while sweep_slice(self.store, self.driver.bounds if self.driver else list):
                 pass
+        self.store.shrink()
 
     def address(self) -> str:
         driver = self._require_driver()

@@ -16,9 +16,10 @@ from concur._internal.process import after_fork, check_fork, same_process
 from concur.errors import ConcurError
 from concur.honu import folding
 from concur.honu.access import Access, T, close_all
-from concur.honu.errors import Closed
+from concur.honu.errors import Closed, StorageError
 from concur.honu.log import Log
 from concur.honu.pages import Pages
+from concur.honu.space import PLENTY_BYTES, Space, is_full, measuring_interval_bytes
 from concur.honu.tail import Tail, View, released
 from concur.messages import decode
 from concur.parts.engine import Row, Table
@@ -48,6 +49,10 @@ class _Unusable:
         raise Closed(self.reason)
 
 
+def _stores_values(view: View) -> bool:
+    return any(folding.is_value(key, row) for key, row in view.writes.items())
+
+
 class Store(Access):
     """The table that `log` and `pages` hold together. All methods are thread-safe.
 
@@ -73,7 +78,14 @@ class Store(Access):
         self.make_room: Callable[[], object] = lambda: (
             self.folder.make_room() if self.folder else None
         )
-        """Called before a write, without locks, while the tail is due to be folded."""
+        """Folds if that is due, and raises StorageError if there is no room for new values."""
+        self.on_full: Callable[[], object] = lambda: None
+        """Called now and then before a write, while there is no room for new values."""
+        self._space = Space(log.folder)
+        self._is_full = False
+        self._fold_scale: float = 1
+        self._measure_at = 0
+        """The offset of the log at which to look at the disk again."""
         self.before_write: Callable[[], object] | None = None
         """Called before the first `write`, and again only if it raises."""
         self.check: Callable[[], object] = lambda: None
@@ -138,7 +150,7 @@ class Store(Access):
             if (head := tail.log.follow()) == self._followed:
                 return
             if not self.folder and not self._in_transaction:
-                is_due = tail.size_bytes >= folding.FOLD_BYTES
+                is_due = tail.size_bytes >= folding.FOLD_BYTES * folding.scale(tail)
                 tail.skip_folded(0 if is_due else folding.FOLD_BYTES // 16)
             tail.replay()
             self._load_settings()
@@ -170,8 +182,10 @@ class Store(Access):
         """Run `work(records)` in one transaction, commit it, and call the listeners."""
         if not same_process:
             check_fork()
-        if self.table.size_bytes >= folding.FOLD_BYTES:
+        if self._needs_relief():
             self._relieve()
+            if self._is_full and not self.before_write:
+                self.on_full()
         if self.before_write:
             self._prepare()
         if self._turnstile.locked() and self._turnstile.acquire(timeout=TURNSTILE_S):
@@ -181,11 +195,51 @@ class Store(Access):
             self.notify()
         return result
 
+    def _needs_relief(self) -> bool:
+        is_due = self.table.size_bytes >= folding.FOLD_BYTES * self._fold_scale
+        return is_due or self.log.head[0] >= self._measure_at
+
     def _relieve(self) -> None:
+        """Make room. If there is none, transactions go on, unless they store values."""
         self._require_no_fold()
-        self.make_room()
+        tail, available = self.table, self._space.available_bytes()
+        self.log.fit_segments(available)
+        scale = folding.scale(tail)
+        is_due = tail.size_bytes >= folding.FOLD_BYTES * scale or tail.pages.repaired
+        try:
+            if self.folder or is_due or available < PLENTY_BYTES:
+                self.make_room()
+            self._is_full = False
+        except StorageError as error:
+            if not is_full(error):
+                raise
+            self._is_full = True
         if not self.folder:
             self.follow()
+        # While a fold runs or fails, look again only when the tail has grown.
+        self._fold_scale = scale
+        if (held := tail.size_bytes / folding.FOLD_BYTES) >= scale:
+            self._fold_scale = held + (1 if self._is_full else 1 / 16)
+        self._measure_at = self.log.head[0] + measuring_interval_bytes(self.log.head[0], available)
+
+    def _commit(self, view: View) -> None:
+        """Commit `view`. Only deletes and bookkeeping may use the room that is kept back."""
+        if self._is_full and _stores_values(view):
+            self._require_no_fold()
+            self.make_room()
+            self._is_full, self._measure_at = False, 0
+        head = self.log.head
+        try:
+            view.commit()
+        except StorageError as error:
+            if not is_full(error) or self.log.head != head:
+                raise
+            self._measure_at = 0
+            if _stores_values(view):
+                raise
+            self._relieve()
+            self._space.release()
+            view.commit()
 
     def _prepare(self) -> None:
         with self._write_lock:
@@ -209,7 +263,7 @@ class Store(Access):
                 self._report_fork(records.settings)
             return result
 
-        if self.table.size_bytes >= folding.FOLD_BYTES or self.table.pages.repaired:
+        if self._needs_relief() or self.table.pages.repaired:
             self._relieve()
         with self._turnstile:
             result = self._transact(run)
@@ -267,7 +321,7 @@ class Store(Access):
                 view: View = records.table  # type: ignore[assignment]
                 if writes := view.writes:
                     self.check()
-                    view.commit()
+                    self._commit(view)
                     if b"msettings" in writes:
                         self._load_settings()
                 self._records, self._records_at = records, log.head
@@ -294,12 +348,22 @@ class Store(Access):
 
         def roll(records: Records) -> None:
             self.check()
+            if self._space.available_bytes() < PLENTY_BYTES:
+                self._space.release()  # for the new segment; the fold restores it
             self.log.roll()
 
         self._require_no_fold()
         if self.folder and self.table.log.head[0] > self.log.segments()[0]:
             self._transact(roll)
             self.folder.fold(purge=True)
+
+    def shrink(self) -> None:
+        """Give unused space back to the file system."""
+        self._require_no_fold()
+        if self._is_full:
+            self.purge()
+        if self.folder:
+            self.folder.shrink()
 
     def _require_no_transaction(self) -> None:
         if self._in_transaction:

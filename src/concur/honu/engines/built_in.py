@@ -4,18 +4,22 @@ import os
 import shutil
 import threading
 from abc import abstractmethod
-from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from tempfile import mkdtemp
 
 from concur._internal.paths import FilePath
 from concur.honu.engines.base import Engine, Snapshot, failure, reporting
-from concur.honu.errors import Closed
+from concur.honu.engines.locks import anchored
+from concur.honu.errors import Closed, StorageError
+from concur.honu.space import COMPACTION_BYTES_MAX, free_bytes, is_full, used_bytes
 from concur.parts.engine import Row, Table
 
 Writes = dict[bytes, bytes | None]
 """The new value of each key, or None if it was deleted."""
+Readers = AbstractContextManager[object]
+"""A lock that keeps readers away from an engine."""
 
 reported = reporting(Exception)  # rocksdict has no exception class of its own for I/O errors
 
@@ -83,8 +87,35 @@ class BuiltIn(Engine):
         self._replaced: list[Buffer] = []
         """For each snapshot, the rows that later commits have replaced."""
         with ExitStack() as opened:
-            self._open(opened)
+            self._anchor = opened.enter_context(anchored(self.directory))
+            self._library = opened.enter_context(ExitStack())
+            self._start()
             self._resources = opened.pop_all()
+
+    def _start(self) -> None:
+        self._open(self._library)
+
+    def _restart(self) -> None:
+        """Close the library and open it again, while nothing reads."""
+        with suppress(Exception):  # it may repeat the error of a failed write
+            self._library.close()
+        if not (self.directory.exists() and self.directory.samefile(self._anchor)):
+            self.directory = self._anchor.resolve()
+        self._start()
+
+    # `Housekeeping` calls and describes the next four methods.
+
+    def _work_bytes(self) -> int:
+        return 0
+
+    def _resume(self, readers: Readers) -> None:
+        pass
+
+    def _trim(self, readers: Readers) -> None:
+        pass
+
+    def _shrink(self, readers: Readers) -> None:
+        pass
 
     @abstractmethod
     def _open(self, opened: ExitStack) -> None:
@@ -152,6 +183,106 @@ class BuiltIn(Engine):
         for snapshot in self._snapshots.copy():
             snapshot.close()
         self._resources.close()
+
+
+class MergeTree(BuiltIn):
+    """A log-structured engine. It frees space by rewriting its files, and a full disk stops it."""
+
+    _stopped_by = ""
+    """The error after which the library accepts no writes until it is opened again."""
+    _is_compact = False
+    _compacted_bytes = 0
+
+    @abstractmethod
+    def _compact(self) -> None: ...
+
+    def _start(self) -> None:
+        try:
+            super()._start()
+            self._stopped_by = ""
+        except Exception as error:
+            if self._read_only or not is_full(error):
+                raise
+            self._stopped_by, self._read_only = str(failure(self.directory, error)), True
+            self._library.close()
+            super()._start()
+
+    def commit(self) -> None:
+        if self._stopped_by and self._read_only:
+            raise StorageError(self._stopped_by)
+        self._is_compact = False
+        try:
+            super().commit()
+        except StorageError as error:
+            self._stopped_by = str(error) if is_full(error) else ""
+            raise
+
+    def _work_bytes(self) -> int:
+        return min(used_bytes(self._anchor), COMPACTION_BYTES_MAX)
+
+    def _resume(self, readers: Readers) -> None:
+        if self._stopped_by:
+            with readers, self._snapshot_lock:
+                self._read_only = False
+                self._restart()
+
+    def _trim(self, readers: Readers) -> None:
+        # The library bounds the garbage of a large tree, but not that of a small one.
+        free, used = free_bytes(self._anchor), used_bytes(self._anchor)
+        has_grown = used - self._compacted_bytes > free / 8
+        if has_grown and free / 2 < used < min(2 * free, COMPACTION_BYTES_MAX):
+            self._shrink(readers)
+
+    def _shrink(self, readers: Readers) -> None:
+        if self._is_compact or self._stopped_by:
+            return
+        self._compact()
+        self._compacted_bytes = used_bytes(self._anchor)
+        try:  # the bindings report a failed compaction only at the next write
+            self._commit({})
+            self._is_compact = True
+        except Exception as error:
+            if not is_full(error):
+                raise
+            self._stopped_by = str(failure(self.directory, error))
+            self._resume(readers)
+
+
+class Housekeeping:
+    """Manages the files of a built-in `engine` between transactions. It leaves others alone."""
+
+    def __init__(self, engine: Engine, readers: Readers) -> None:
+        self._engine = engine if isinstance(engine, BuiltIn) else None
+        self._readers = readers
+        self.directory = self._engine.directory if self._engine else Path()
+
+    @reported
+    def work_bytes(self) -> int:
+        """Return the room that the engine needs to free space, less what its files can reuse."""
+        return self._engine._work_bytes() if self._engine else 0
+
+    @reported
+    def resume(self) -> None:
+        """Make the engine writable again, if a full disk has stopped it."""
+        if self._engine:
+            self._engine._resume(self._readers)
+
+    def trim(self) -> None:
+        """Free the space that is cheap to free, on a disk that is nearly full."""
+        self._attempt(lambda engine: engine._trim(self._readers))
+
+    def shrink(self) -> None:
+        """Give unused space back, as far as there is room to rewrite the files."""
+        self._attempt(lambda engine: engine._shrink(self._readers))
+
+    @reported
+    def _attempt(self, work: Callable[[BuiltIn], None]) -> None:
+        try:
+            if self._engine:
+                work(self._engine)
+        except Exception as error:
+            if not is_full(error):
+                raise
 
 
 @contextmanager

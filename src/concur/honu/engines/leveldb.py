@@ -10,8 +10,8 @@ from typing import Any
 import plyvel
 
 from concur.errors import BadInput
-from concur.honu.engines.built_in import BuiltIn, Writes, scratch
-from concur.honu.engines.locks import anchored, lasting_lock
+from concur.honu.engines.built_in import MergeTree, Writes, scratch
+from concur.honu.engines.locks import lasting_lock
 from concur.parts.engine import Row
 
 _processes: set[int] = set()
@@ -39,14 +39,14 @@ def _compact(database: Any) -> None:
     database.compact_range(start=b"\0", stop=b"\xff" * 512)  # without bounds, plyvel does nothing
 
 
-class LevelDBEngine(BuiltIn):
+class LevelDBEngine(MergeTree):
     """The `leveldb` engine. See `Engine` for the parameters."""
 
     name = "leveldb"
 
     def _open(self, opened: ExitStack) -> None:
         # LevelDB has no read-only mode, and creates its files by path.
-        folder = opened.enter_context((scratch if self._read_only else anchored)(self.directory))
+        folder = opened.enter_context(scratch(self.directory)) if self._read_only else self._anchor
         self._database = opened.enter_context(closing(connect(folder)))
         opened.enter_context(lasting_lock(folder / "LOCK", fcntl.F_WRLCK))
         # This empties the log, which would otherwise be replayed into a copy over these files.
@@ -57,6 +57,10 @@ class LevelDBEngine(BuiltIn):
         plyvel.repair_db(os.fsencode(folder))
         with closing(connect(folder)) as database:
             _compact(database)  # all tables are now in level 0, where old rows can hide new
+
+    def _compact(self) -> None:
+        for _ in range(2):  # the first may only write the log to a table below the levels it merges
+            _compact(self._database)
 
     def _get(self, key: bytes) -> bytes | None:
         value: bytes | None = self._database.get(key, verify_checksums=True)

@@ -2,11 +2,15 @@
 
 The map reserves address space, not memory or disk. When a transaction fills it, the engine aborts
 the transaction, enlarges the map, and repeats the writes.
+
+LMDB never shrinks its file. The engine writes a compact copy, and then overwrites the file with it,
+since the file's inode identifies the store. Opening finishes an interrupted overwrite.
 """
 
 import fcntl
 import mmap
 import resource
+import shutil
 import struct
 import sys
 import threading
@@ -17,10 +21,12 @@ from pathlib import Path
 import lmdb
 from lmdb.verify import VerifyError, verify
 
-from concur.honu.directory import torn
-from concur.honu.engines.built_in import BuiltIn, Writes
+from concur.honu.directory import sync, torn
+from concur.honu.engines.built_in import BuiltIn, Readers, Writes
 from concur.honu.engines.locks import lasting_lock
 from concur.honu.errors import StorageError
+from concur.honu.segments import flush
+from concur.honu.space import free_bytes
 from concur.parts.engine import Row
 
 MAP_BYTES = 1 << 36 if sys.maxsize > 2**32 else 1 << 28
@@ -29,6 +35,7 @@ MIB = 1 << 20
 HEAP_BYTES = 64 * MIB
 """The address space that a growing map leaves for the next fold, which could otherwise crash."""
 LOCK_FILE_BYTES = 16 << 10
+DRAFT, COMPACT = "compact.new", "compact.mdb"
 _PAGE_HEADER = struct.Struct("NxxHI")
 """A page's number, its flags, and the pages that a large value takes from there on."""
 _OVERFLOW = 4
@@ -89,27 +96,44 @@ def _require_all_pages(file: Path, environment: lmdb.Environment) -> None:
     raise torn(file, "it is cut short")
 
 
+def _install_compact_copy(directory: Path) -> None:
+    (directory / DRAFT).unlink(missing_ok=True)
+    if (copy := directory / COMPACT).exists():
+        sync(directory)
+        with copy.open("rb") as source, (directory / "data.mdb").open("r+b") as target:
+            shutil.copyfileobj(source, target)
+            target.truncate()
+            target.flush()
+            flush(target.fileno())
+        copy.unlink()
+        sync(directory)
+
+
 class LMDB(BuiltIn):
     """The `lmdb` engine. See `Engine` for the parameters."""
 
     name = "lmdb"
     fork_safe = True
+    _is_replaced = False
 
     def _open(self, opened: ExitStack) -> None:
         directory = self.directory
         self._map_lock = threading.RLock()  # LMDB can move its map only while nothing reads it
+        if not self._read_only:
+            _install_compact_copy(directory)
+        self._file = directory / (COMPACT if (directory / COMPACT).exists() else "data.mdb")
         self._environment = opened.enter_context(
-            lmdb.Environment(str(directory), 1, readonly=True, lock=False)
+            lmdb.Environment(str(self._file), 1, subdir=False, readonly=True, lock=False)
             if self._read_only
             else connect(directory, self.durable)
         )
-        _require_all_pages(directory / "data.mdb", self._environment)
+        _require_all_pages(self._file, self._environment)
         if not self._read_only:
             self._environment.begin().abort()  # the first read takes LMDB's last POSIX lock
             opened.enter_context(lasting_lock(directory / "lock.mdb", fcntl.F_RDLCK))
 
     def structural_problem(self) -> str | None:
-        file = str(self.directory / "data.mdb")
+        file = str(self._file)
         try:  # LMDB trusts its pages, and may crash on a bad one. `verify` reads them in Python.
             problems = verify(file) if sys.maxsize > 2**32 else []  # type: ignore[no-untyped-call]
         except (VerifyError, struct.error) as error:
@@ -139,6 +163,41 @@ class LMDB(BuiltIn):
                 self._grow()
             except lmdb.MemoryError:
                 raise _no_address_space(self.directory) from None
+            except lmdb.Error as error:
+                if free_bytes(self._anchor) < MIB:  # LMDB reports a short write as an I/O error
+                    raise OSError(f"{error}; the disk is full") from error
+                raise
+
+    def _live_bytes(self) -> int:
+        tree = self._environment.stat()
+        return tree["psize"] * (tree["branch_pages"] + tree["leaf_pages"] + tree["overflow_pages"])
+
+    def _work_bytes(self) -> int:
+        unused = (self._anchor / "data.mdb").stat().st_size - self._live_bytes()
+        return -unused // 2  # a large value needs adjacent pages
+
+    def _shrink(self, readers: Readers) -> None:
+        live, draft = self._live_bytes(), self._anchor / DRAFT
+        size = (self._anchor / "data.mdb").stat().st_size
+        if size - live < max(size // 10, MIB // 8) or live > free_bytes(self._anchor):
+            return
+        try:
+            draft.touch(0o600)
+            with draft.open("wb") as file:
+                self._environment.copyfd(file.fileno(), compact=True)
+                flush(file.fileno())
+            with readers:
+                self._is_replaced = True
+                draft.rename(self._anchor / COMPACT)
+                self._resume(readers)
+        finally:
+            draft.unlink(missing_ok=True)
+
+    def _resume(self, readers: Readers) -> None:
+        if self._is_replaced:
+            with readers, self._snapshot_lock:
+                self._restart()
+                self._is_replaced = False
 
     def _grow(self) -> None:
         """Double the map, or add what the address space allows."""

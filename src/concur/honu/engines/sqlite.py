@@ -16,14 +16,17 @@ from pathlib import Path
 import msgspec
 
 from concur.honu.engines.base import Snapshot, failure
-from concur.honu.engines.built_in import Buffer, BuiltIn, Writes, reported, scratch
-from concur.honu.engines.locks import anchored, lasting_lock
+from concur.honu.engines.built_in import Buffer, BuiltIn, Readers, Writes, reported, scratch
+from concur.honu.engines.locks import lasting_lock
+from concur.honu.space import free_bytes
 from concur.parts.engine import Row, Table
 
 STATEMENT_ROWS = 256
 """Each statement releases the GIL, which can take 5 ms to get back."""
 IDLE_LOG_BYTES_MAX = 16 << 20
 """The size to which the log shrinks after a large transaction."""
+VACUUM_PAGES = 64
+"""The fewest free pages that one transaction gives back."""
 _PENDING_BYTE = 1 << 30
 """Other connections lock this byte before they read. Those of `unix-excl` never do."""
 
@@ -31,6 +34,7 @@ _TABLE = "TABLE IF NOT EXISTS pages (key BLOB UNIQUE, value BLOB)"
 _GET = "SELECT value FROM pages WHERE key = ?"
 _SCAN = "SELECT key, value FROM pages WHERE key >= ? AND key < ? ORDER BY key LIMIT ?"
 _PUT = "INSERT INTO pages VALUES {} ON CONFLICT (key) DO UPDATE SET value = excluded.value"
+_LIVE_BYTES = "SELECT total(2 * length(key) + length(value)) FROM pages"
 _OLD_SCAN = """SELECT key, value FROM recent WHERE key >= ?1 AND key < ?2 AND value NOT NULL
 UNION ALL SELECT key, coalesce(value, (SELECT value FROM large WHERE large.key = pairs.key))
 FROM pairs WHERE key >= ?1 AND key < ?2 AND key NOT IN (SELECT key FROM recent)
@@ -106,9 +110,10 @@ class SQLite(BuiltIn):
             self._is_old = _load_old_journal(self._reader)
             return
         opened.enter_context(lasting_lock(file, fcntl.F_WRLCK, _PENDING_BYTE, 1))
-        file = opened.enter_context(anchored(self.directory)) / file.name
-        self._file = file
+        self._file = file = self._anchor / file.name
         writer = _connect(opened, file)
+        if not file.stat().st_size:
+            writer.execute("PRAGMA auto_vacuum = INCREMENTAL")
         writer.executescript(  # on macOS, a plain fsync stops at the drive's cache
             f"PRAGMA fullfsync = ON; PRAGMA synchronous = {'FULL' if self.durable else 'NORMAL'};"
             f"PRAGMA journal_mode = WAL; PRAGMA journal_size_limit = {IDLE_LOG_BYTES_MAX};"
@@ -160,6 +165,39 @@ class SQLite(BuiltIn):
     def _commit(self, writes: Writes) -> None:
         self._writer.apply()
         self._writer.connection.commit()
+
+    def _pragma(self, text: str) -> int:
+        return int(self._writer.execute(f"PRAGMA {text}").fetchall()[0][0])
+
+    def _work_bytes(self) -> int:
+        return -self._pragma("freelist_count") * self._pragma("page_size")
+
+    def _trim(self, readers: Readers) -> None:
+        self._pragma("secure_delete = FAST")  # zeroing a freed page would copy it to the log
+        self._drop_free_pages()
+
+    def _drop_free_pages(self) -> None:
+        self._pragma("wal_checkpoint(TRUNCATE)")
+        left = self._pragma("freelist_count") if self._pragma("auto_vacuum") else 0
+        while left > 0:
+            room = min(free_bytes(self._anchor) // 4, IDLE_LOG_BYTES_MAX)
+            count = max(room // self._pragma("page_size"), VACUUM_PAGES)
+            self._writer.connection.executescript(f"PRAGMA incremental_vacuum({count})")
+            self._pragma("wal_checkpoint(TRUNCATE)")
+            left -= count
+
+    def _shrink(self, readers: Readers) -> None:
+        """Drop free pages. Rewrite a file that has sparse ones, or predates `auto_vacuum`."""
+        self._drop_free_pages()
+        pages = self._pragma("page_count")
+        ((live,),) = self._writer.execute(_LIVE_BYTES)
+        is_sparse = 2 * live < (pages - VACUUM_PAGES) * self._pragma("page_size")
+        is_wasteful = is_sparse or self._pragma("freelist_count") > pages // 10
+        if is_wasteful and live < free_bytes(self._anchor):
+            try:
+                self._writer.connection.executescript("PRAGMA auto_vacuum = INCREMENTAL; VACUUM")
+            finally:
+                self._pragma("wal_checkpoint(TRUNCATE)")
 
     @reported
     def rollback(self) -> None:

@@ -1,7 +1,8 @@
 """Change the rows in pages, splitting those that overflow and deleting those that become empty."""
 
+import sys
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import accumulate
 from math import ceil
 
@@ -47,11 +48,26 @@ class PageWriter(Pages):
         self.logged = pages.logged
         self.repaired = pages.repaired.copy()
         self._table = table
-        self._growth_bytes = 0
+        self._growth_bytes = self._written_bytes = 0
+        self._part_bytes = sys.maxsize
+        self._commit_part: Callable[[Root], Table] = lambda root: table
+
+    def commit_in_parts(self, part_bytes: int, commit: Callable[[Root], Table]) -> None:
+        """Call `commit(root)` for a new transaction, whenever about `part_bytes` are written."""
+        self._part_bytes, self._commit_part = part_bytes, commit
+
+    def end_part(self) -> None:
+        """Commit the rows so far, unless damage was met: its losses are recorded at the end."""
+        if self._written_bytes and not self.repaired:
+            self.root = self.finish()
+            self.engine = self._table = self._commit_part(self.root)
+            self._written_bytes = 0
 
     def update(self, writes: Iterable[tuple[bytes, bytes | None]]) -> None:
         """Apply `writes`, which are sorted within each kind. None deletes a row."""
-        for chunk in chunks(writes):
+        for chunk in chunks(writes, self._part_bytes):
+            if self._written_bytes >= self._part_bytes:
+                self.end_part()
             keys = [*chunk]
             kind = keys[0][0]
             trees = dict(self.root.trees)
@@ -99,6 +115,7 @@ class PageWriter(Pages):
         if hash and first not in entries:
             for address in addresses(level, first):
                 self._table.delete(address)
+                self._written_bytes += PAGE_BYTES
         return entries
 
     def _store(self, level: int, page: Page, stored: bytes = b"") -> Rows:
@@ -108,6 +125,7 @@ class PageWriter(Pages):
             entries[first] = hash = checksum(data) + checksum(sums)
             for address in addresses(level, first) if hash != stored else ():
                 self._table.put(address, data)
+                self._written_bytes += max(len(data), PAGE_BYTES)
             if not level and first[:1] != HISTORY and self._leaves.admits():
                 self._leaves.add(hash, bytes(memoryview(data)))  # without the encoder's spare room
         return entries
@@ -157,12 +175,18 @@ def _split(page: Page) -> Iterator[tuple[bytes, bytes, bytes]]:
         start = end
 
 
-def chunks(writes: Iterable[tuple[bytes, bytes | None]]) -> Iterator[Writes]:
-    """Divide sorted `writes` into parts of one kind and about `CHUNK_BYTES` at most."""
+def chunks(
+    writes: Iterable[tuple[bytes, bytes | None]], pages_bytes_max: int = sys.maxsize
+) -> Iterator[Writes]:
+    """Divide sorted `writes` into parts of one kind and about `CHUNK_BYTES` at most.
+
+    Each rewrites about `pages_bytes_max` at most, even if no two rows share a page.
+    """
+    bytes_max, rows_max = min(CHUNK_BYTES, pages_bytes_max), pages_bytes_max // PAGE_BYTES
     chunk: Writes = {}
     kind = size = 0
     for key, value in writes:
-        if chunk and (key[0] != kind or size > CHUNK_BYTES):
+        if chunk and (key[0] != kind or size > bytes_max or len(chunk) > rows_max):
             yield chunk
             chunk, size = {}, 0
         kind = key[0]

@@ -132,10 +132,11 @@ class Owner:
             case "make_room":
                 (guest_bytes,) = arguments  # only the writer counts the large rows that it replaces
                 store.follow()
-                if store.table.size_bytes >= folding.FOLD_BYTES:
-                    store.make_room()
-                elif store.folder and guest_bytes >= folding.FULL_RATIO * folding.FOLD_BYTES:
+                due_bytes = folding.FOLD_BYTES * folding.scale(store.table)
+                is_full = guest_bytes >= folding.FULL_RATIO * due_bytes
+                if store.folder and is_full and store.table.size_bytes < due_bytes:
                     store.folder.fold()
+                store.make_room()
             case "status":  # a path need not be UTF-8
                 return replace(self._services.status(), path="")
             case "repair":
