@@ -1,6 +1,8 @@
 """The built-in engines avoid the traps of their libraries."""
 
+import shutil
 from contextlib import ExitStack, closing
+from unittest.mock import ANY, Mock, call
 
 import pytest
 
@@ -30,3 +32,24 @@ def test_a_repaired_leveldb_prefers_a_new_row_to_an_old_one_in_a_later_table(tmp
         database.compact_range(start=b"\x80", stop=b"\x80")
     with ExitStack() as opened:
         assert repaired(engine_class("leveldb"), tmp_path, opened).get(b"\xa0") == b"new"
+
+
+@pytest.mark.parametrize("durable", [True, False])
+def test_rocksdb_syncs_its_log_after_a_durable_write(tmp_path, durable):
+    pytest.importorskip("rocksdict")
+    with closing(engine_class("rocksdb")(tmp_path, durable)) as engine:
+        engine._database = library = Mock(wraps=engine._database)
+        engine.begin().put(b"a", b"1")
+        engine.commit()
+        assert library.mock_calls == [call.write(ANY), *[call.flush_wal(True)] * durable]
+
+
+def test_rocksdb_can_recover_without_writing_a_table(tmp_path):
+    rocksdb = pytest.importorskip("concur.honu.engines.rocksdb")
+    with closing(rocksdb.RocksDB(tmp_path, True)) as engine:
+        engine.begin().put(b"a", b"1")
+        engine.commit()
+        copy = shutil.copytree(tmp_path, tmp_path / "killed")
+    options, access = rocksdb._settings_without_flush(), rocksdb.AccessType.read_write()
+    with closing(rocksdb._connect(copy, options, access)) as database:
+        assert (database[b"a"], database.live_files()) == (b"1", [])

@@ -80,7 +80,7 @@ def test_writes_are_synced_unless_the_user_says_otherwise(tmp_path):
     syncs = {
         "sqlite": lambda engine: engine._writer.execute("PRAGMA synchronous").fetchall() == [(2,)],
         "lmdb": lambda engine: all(engine._environment.flags()[f] for f in ("sync", "metasync")),
-        "rocksdb": lambda engine: engine._options.sync,
+        "rocksdb": lambda engine: engine.durable,
         "leveldb": lambda engine: engine.durable,
     }
     for engine in ENGINES:

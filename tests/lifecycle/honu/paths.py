@@ -5,7 +5,7 @@ from functools import partial
 from random import Random
 from unittest.mock import patch
 
-from concur.honu import folding, log, opening
+from concur.honu import folding, log, opening, space
 from concur.honu.pages import cache, writer
 from concur.protocols.honu import answers, deltas, edits, reconcile
 from concur.protocols.honu.answers import Answer
@@ -49,7 +49,9 @@ def shrink_sizes(seed):
         (reconcile, "HELD_MAX", choose((2, reconcile.HELD_MAX))),
         (deltas, "VALUE_BYTES_MIN", choose((1, deltas.VALUE_BYTES_MIN))),
         (answers, "ALONE_BYTES", choose((100, 10_000, answers.ALONE_BYTES))),
+        (folding, "PART_BYTES_MAX", choose((10_000, folding.PART_BYTES_MAX))),
     )
+    stack.enter_context(patch.object(space, "free_bytes", lambda folder: 1 << 40))
     for size in sizes if seed % 5 else ():
         stack.enter_context(patch.object(*size))
     return stack

@@ -7,7 +7,7 @@ from random import Random
 
 from tests.lifecycle.campaign import Campaign
 from tests.lifecycle.files import scratch
-from tests.lifecycle.honu import storage_actions  # noqa: F401  (it adds to `ACTIONS`)
+from tests.lifecycle.honu import full_disks, storage_actions  # noqa: F401  (they add to `ACTIONS`)
 from tests.lifecycle.honu.actions import ACTIONS
 from tests.lifecycle.honu.cluster import Cluster
 from tests.lifecycle.honu.encryption import check_files
@@ -21,7 +21,16 @@ from tests.lifecycle.schedule import Result, cpu_limit
 
 WRITES = ("put", "delete", "increment", "atomic-batch")
 DAMAGE = ("flip", "flip", "flip", "flip-replicated", "churn", "fold")
-FREQUENT = ("flip", "churn", "torn-write", "add-process", "end-process", "edit-text", "set-clock")
+FREQUENT = (
+    "flip",
+    "churn",
+    "torn-write",
+    "add-process",
+    "end-process",
+    "edit-text",
+    "set-clock",
+    "fill-disk",
+)
 
 
 @dataclass(frozen=True)

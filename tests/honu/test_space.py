@@ -1,0 +1,124 @@
+"""A full disk can be emptied, and `maintain` gives space back."""
+
+import os
+import shutil
+import sqlite3
+import subprocess
+from contextlib import closing
+
+import pytest
+
+from concur import honu
+from concur.honu import folding
+from tests.honu.helpers import DEADLINE_S, ENGINES, command
+
+ON_SMALL_DISK = ["unshare", "-rm", "sh", "-c", 'mount -t tmpfs -o size=12m none "$0" && "$@"']
+
+
+def size(folder):
+    return sum(file.stat().st_size for file in folder.rglob("*"))
+
+
+def fill(db, count=60):
+    values = {f"{number:03}": os.urandom(50_000) for number in range(count)}
+    db.batch(values)
+    db.maintain()
+    return values
+
+
+@pytest.mark.parametrize("filler", ["store", "neighbour"])
+@pytest.mark.parametrize("engine", ENGINES)
+def test_deleting_makes_a_full_disk_writable(tmp_path, engine, filler):
+    mounted = [*ON_SMALL_DISK, tmp_path]
+    if not shutil.which("unshare") or subprocess.call([*mounted, "true"]):
+        pytest.skip("needs a mount namespace")
+    script = """
+        from contextlib import suppress
+        disk, engine, filler = sys.argv[1:]
+        kept = {}
+        with honu.open(f"{disk}/db", engine=engine, retention="one") as db:
+            with suppress(honu.StorageError):
+                while filler == "store" or len(kept) < 60:
+                    db.put(key := os.urandom(8).hex(), value := os.urandom(50_000))
+                    kept[key] = value
+        assert len(kept) >= 60
+        with suppress(OSError), open(f"{disk}/other", "wb", 0) as other:
+            while filler == "neighbour":
+                other.write(bytes(1 << 16))
+        with honu.open(f"{disk}/db") as db:
+            while len(kept) > 5:
+                db.delete(kept.popitem()[0])
+            db.maintain()
+            db.put("again", kept.setdefault("again", os.urandom(500_000)))
+        with honu.open(f"{disk}/db") as db:
+            assert dict(db.iter()) == kept
+    """
+    arguments = [*mounted, *command(script, tmp_path, engine, filler)]
+    done = subprocess.run(arguments, capture_output=True, text=True, timeout=DEADLINE_S)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.parametrize("options", [{}, {"shared": True}, {"encryption_key": bytes(range(32))}])
+@pytest.mark.parametrize("engine", ENGINES)
+def test_maintain_gives_the_space_of_deleted_values_back(open_db, tmp_path, engine, options):
+    db = open_db(engine=engine, retention="one", **options)
+    if "shared" in options:
+        db = open_db(**options)
+    values = fill(db)
+    kept = values.popitem()
+    db.batch(dict.fromkeys(values))
+    db.maintain()
+    assert size(tmp_path) < 500_000
+    db.put("new", b"1")
+    db.close()
+    assert list(open_db(**options).iter()) == [kept, ("new", b"1")]
+
+
+def test_a_sqlite_file_without_auto_vacuum_shrinks(open_db, tmp_path):
+    with open_db(retention="one") as db:
+        values = fill(db)
+    with closing(sqlite3.connect(tmp_path / "data/engine/data.sqlite")) as connection:
+        connection.executescript("PRAGMA auto_vacuum = NONE; VACUUM")
+    db = open_db()
+    db.batch(dict.fromkeys(values))
+    db.maintain()
+    assert size(tmp_path) < 500_000
+
+
+def test_lmdb_finishes_an_interrupted_compaction(open_db, monkeypatch):
+    def tear(source, target):
+        target.write(bytes(20_000))
+        raise OSError("interrupted")
+
+    with monkeypatch.context() as patch, open_db(engine="lmdb", retention="one") as db:
+        values = fill(db, 20)
+        kept = values.popitem()
+        db.batch(dict.fromkeys(values))
+        patch.setattr(shutil, "copyfileobj", tear)
+        with pytest.raises(honu.StorageError, match="interrupted"):
+            db.maintain()
+    for read_only in (True, False):
+        with open_db(read_only=read_only) as db:
+            assert list(db.iter()) == [kept]
+
+
+@pytest.mark.parametrize("parts", [1, 6, 9])
+def test_a_fold_that_ends_after_some_parts_loses_nothing(open_db, monkeypatch, parts):
+    def commit():
+        if not allowed:
+            raise honu.StorageError("interrupted")
+        allowed.pop()()
+
+    monkeypatch.setattr(folding, "PART_BYTES_MAX", 1)
+    with open_db() as db:
+        values = fill(db, 6)
+        db.batch(dict.fromkeys(values, b"new"))
+        allowed = [db._store.engine.commit] * parts
+        monkeypatch.setattr(db._store.engine, "commit", commit)
+        with pytest.raises(honu.StorageError, match="interrupted"):
+            db.maintain()
+    db = open_db()
+    for _ in range(2):
+        for key, old in values.items():
+            assert [each.value for each in db.history(key)] == [b"new", old]
+        db.maintain()
