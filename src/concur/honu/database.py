@@ -160,7 +160,7 @@ class Database(Namespace):
         self._site.call("rejoin", self.replica)
 
     def maintain(self) -> None:
-        """Apply retention and collect tombstones now. Other writers proceed in between."""
+        """Apply retention, collect tombstones and free disk space. Writers proceed in between."""
         self._site.call("maintain")
 
     def backup(self, path: str | os.PathLike[str]) -> None:
