@@ -119,3 +119,22 @@ def test_a_child_of_a_c_fork_reconnects_or_raises_and_exits_without_harm(tmp_pat
     """
     expected = ["after before child"] if shared else [*["True"] * 3, "after before"]
     assert run(C_FORK + script, tmp_path, str(shared)) == expected
+
+
+def test_a_c_fork_is_noticed_where_the_kernel_cannot_clear_a_flag():
+    script = """if True:
+        import ctypes, errno, mmap, os
+        class Page(mmap.mmap):
+            def madvise(self, advice):
+                raise OSError(errno.ENOSYS, "not implemented")
+        mmap.mmap = Page
+        from concur._internal.process import after_fork, check_fork
+        after_fork(lambda: print("parent" if child else "child"))
+        child = ctypes.PyDLL(None).fork()
+        check_fork()
+        check_fork()
+        if child:
+            os.wait()
+    """
+    output = subprocess.check_output([sys.executable, "-c", script], timeout=DEADLINE_S)
+    assert output == b"child\n"
