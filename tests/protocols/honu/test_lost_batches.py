@@ -76,3 +76,29 @@ def test_a_batch_with_a_rival_is_listed_wherever_it_arrives(replies, relay):
     for keys in replies:
         send(new, a if relay == "a" else b, *keys)
     assert lost(a) == lost(b) == lost(new) == [("x", "a")]
+
+
+@pytest.mark.parametrize("method", ["write_atomic", "write_batch"])
+def test_a_delete_that_loses_to_a_batch_is_listed_by_its_author(method):
+    a, b = store("a"), store("b")
+    a.write(X, b"1", 0)
+    join(a, b)
+    getattr(a, method)([(X, None)], 0)
+    b.write(X, b"rival", 0)
+    b.write_atomic([(X, b"winner"), (Y, b"1")], 0)
+    pull(b, a)
+    send(a, b, X)
+    assert lost(a) == lost(b) == [("x", "a")]
+
+
+def test_a_delete_that_loses_at_a_relay_is_listed_by_its_author():
+    a, b, relay = store("a"), store("b"), store("relay")
+    a.write(X, b"1", 0)
+    join(a, b, relay)
+    a.write(X, None, 0)
+    b.write(X, b"rival", 0)
+    b.write_atomic([(X, b"winner"), (Y, b"1")], 0)
+    pull(relay, a)
+    send(relay, b, X)
+    send(a, relay, X)
+    assert lost(a) == lost(relay) == [("x", "a")]

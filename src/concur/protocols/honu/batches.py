@@ -38,7 +38,7 @@ class Batch(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def had_rival(self) -> bool:
-        """Whether any write is known to have lost a conflict. All writes carry the flag."""
+        """Whether any write has lost a conflict, or beaten a delete. All writes carry the flag."""
         return any(write.lost for _, write in self.writes)
 
 
@@ -88,7 +88,7 @@ def arrived_superseded(table: Table, key: bytes, version: Version) -> bool:
 
 
 def note_rival(table: Table, version: Version) -> None:
-    """Record that `version` has lost a conflict in its batch, if that is still stored."""
+    """Record that the batch of `version` has had a rival, if it is still stored."""
     if (batch := load(table, version)) and not batch.had_rival:
         table.put(b"b" + name_of(version), encode(_with_rival(batch)))
 

@@ -64,8 +64,8 @@ class Merging(Feed):
     """During `apply`, the versions that give way without a conflict, whatever contexts say."""
 
     @cached_property
-    def _losers(self) -> dict[bytes, Version]:
-        """The versions that have lost since `_note_rivals`, by the name of their batch."""
+    def _contested(self) -> dict[bytes, Version]:
+        """A version of each batch that has met a rival since `_note_rivals`, by its name."""
         return {}
 
     def apply(
@@ -109,8 +109,8 @@ class Merging(Feed):
         return arrived
 
     def _note_rivals(self) -> None:
-        while self._losers:
-            note_rival(self.table, self._losers.popitem()[1])
+        while self._contested:
+            note_rival(self.table, self._contested.popitem()[1])
 
     def _find_superseded(
         self,
@@ -120,14 +120,16 @@ class Merging(Feed):
     ) -> set[Version]:
         """Return the superseded writes of `batches`, and the tombstones that their writes follow.
 
-        As with an offer, a tombstone that the peer has seen counts as collected there.
+        Only batches without a rival count. A tombstone that the peer has seen did not lose to such
+        a batch, so the peer had collected it.
         """
         found = set()
         for batch in batches:
-            had_rival = batch.had_rival
+            if batch.had_rival:
+                continue
             for key, write in batch.writes:
                 dot = write.version.dot
-                if not had_rival and covers(theirs, dot) and dot not in dots(offers.get(key, ())):
+                if covers(theirs, dot) and dot not in dots(offers.get(key, ())):
                     found.add(write.version)
                 for old in [each.version for each in current(self.table, key)]:
                     is_earlier = old.counter < write.version.counter
@@ -246,6 +248,8 @@ class Merging(Feed):
                 self._retire(key, each, now_ns, lost)
                 if lost:
                     self._count_loss(key, each.version, now_ns)
+                if lost and each.version.tombstone:  # or its author would take it for collected
+                    self._contest(winners[0].version)
         self._note_dropped(key, [r for r in (*held, *new) if r not in winners], winners, ours)
         if tuple(winners) == held:
             return new
@@ -275,8 +279,11 @@ class Merging(Feed):
     def _count_loss(self, key: bytes, version: Version, now_ns: int) -> None:
         self.save(replace(self.state, conflicts=self.state.conflicts + 1))
         note_loss(self.table, self.state.conflicts, key, version, now_ns)
+        self._contest(version)
+
+    def _contest(self, version: Version) -> None:
         if version.batch:
-            self._losers[name_of(version)] = version
+            self._contested[name_of(version)] = version
 
     def _discard(
         self,
