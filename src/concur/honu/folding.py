@@ -21,7 +21,7 @@ from concur.honu.pages import Checkpoint, PageWriter, Root
 from concur.honu.pages.layout import CURRENT, FEED, HISTORY
 from concur.honu.sealing import SealedEngine
 from concur.honu.space import PLENTY_BYTES, Space, is_full
-from concur.honu.tail import Tail, released
+from concur.honu.tail import ROW_BYTES, Tail, released
 from concur.parts.engine import LOST, Table, walk
 from concur.protocols.honu.feed import Feed, Ring
 from concur.protocols.honu.versions import unpack
@@ -49,7 +49,8 @@ def scale(tail: Tail) -> int:
 
     Scattered changes rewrite most pages in each fold, so a larger store folds more at once.
     """
-    return max(1, min(tail.pages.root.data_bytes >> 20, SCALE_MAX))
+    size = tail.pages.root.data_bytes + ROW_BYTES * len(tail.writes)
+    return max(1, min(size >> 20, SCALE_MAX))
 
 
 def is_value(key: bytes, row: Any) -> bool:
