@@ -406,9 +406,11 @@ class Handle(Access):
 
     def backup(self, path: str | os.PathLike[str]) -> None:
         def work(store: Store, services: Services | Guest) -> None:
+            # A user's subclass may have inherited the name of a built-in engine.
+            is_built_in = self.engine_name in BUILT_IN and not store.files.sealing.key_in_engine
             if isinstance(services, Services):
                 services.backup(path)
-            elif self.wanted.engine or self.engine_name in BUILT_IN:
+            elif self.wanted.engine or is_built_in:
                 backup(store, path, services.rows())
             else:  # only the application has its engine's class
                 services.call("backup", os.fsencode(expand_home(path).absolute()))
