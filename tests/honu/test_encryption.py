@@ -1,8 +1,11 @@
 """A sealed store leaves no plaintext in any file, and never takes a wrong key for damage."""
 
 import asyncio
+import json
 import os
+import re
 import shutil
+import sys
 import tempfile
 from contextlib import closing
 from itertools import pairwise
@@ -168,6 +171,9 @@ def test_a_malformed_key_is_refused_and_not_shown(tmp_path, key):
 def test_a_damaged_manifest_is_not_a_wrong_key_and_can_be_replaced(tmp_path):
     manifest = fill(tmp_path / "data", **KEYED) / "honu.json"
     flip(manifest, manifest.read_bytes()[-10:])
+    with pytest.raises(BadInput, match=r'is damaged.*write {"format":5'):
+        honu.open(manifest.parent, **KEYED)
+    (manifest.parent / "log/sealed").write_bytes(b"\xff")
     with pytest.raises(BadInput, match=r"is damaged.*from a new database"):
         honu.open(manifest.parent, **KEYED)
     shutil.copy(fill(tmp_path / "new", **KEYED) / "honu.json", manifest)
@@ -281,3 +287,66 @@ def test_a_migration_survives_a_kill_after_it_commits_the_key(tmp_path, name, st
 
     path, killed = extract("honu-2", tmp_path) / name / state, tmp_path / "killed"
     assert read(path, engine=Derived) == read(killed, engine=Derived) != {}
+
+
+@pytest.mark.parametrize("state", ["closed", "crashed"])
+@pytest.mark.parametrize("name", ["sqlite", "rocksdb"])
+def test_a_migration_survives_a_kill_before_it_commits_the_key(tmp_path, name, state):
+    def kill():
+        if len(killed) < 4:
+            killed.append(shutil.copytree(path, tmp_path / f"killed-{len(killed)}"))
+
+    class Derived(engine_class(name)):
+        def begin(self):
+            kill()
+            table = super().begin()
+            kill()
+            return table
+
+    path, killed = extract("honu-2", tmp_path) / name / state, []
+    expected = read(path, engine=Derived)
+    formats = {json.loads((each / "honu.json").read_text())["format"] for each in killed}
+    for each in killed:
+        assert read(each, engine=Derived, read_only=True) == read(each, engine=Derived) == expected
+    assert formats == {5}, "release 0.3 would take the changed engine for an empty one"
+
+
+@pytest.mark.parametrize("key", [None, bytes(32)])
+def test_a_wrong_key_salvages_nothing_under_another_manifest(tmp_path, key):
+    path = fill(tmp_path / "data", **KEYED)
+    shutil.copy(fill(tmp_path / "new", encryption_key=key) / "honu.json", path)
+    (path / "salvage").touch()
+    with pytest.raises(honu.WrongKey) as raised:
+        honu.open(path, encryption_key=key)
+    (path / "honu.json").write_text(re.search("{.*}", str(raised.value))[0])
+    assert read(path, **KEYED) == DATA
+
+
+def test_a_key_in_the_engine_is_replaced_by_the_callers(tmp_path):
+    with pytest.raises(honu.WrongKey, match="encrypt_existing"):
+        honu.open(fill(tmp_path, engine=Flat), engine=Flat, **KEYED)
+    for _ in crashes(tmp_path, engine=Flat, encrypt_existing=True, **KEYED):
+        assert read(tmp_path, engine=Flat, encrypt_existing=True, **KEYED) == DATA
+        assert not leaks(contents(tmp_path))
+        assert not Flat(tmp_path / "engine", True).get(KEY_ROWS[0])
+
+
+def test_a_conversion_abandons_no_log_on_another_disk(tmp_path):
+    path = fill(tmp_path / "data")
+    (path / "log").symlink_to((path / "log").rename(tmp_path / "disk"))
+    with pytest.raises(BadInput, match="is a link or a mount point"):
+        honu.open(path, encrypt_existing=True, **KEYED)
+    assert read(path) == DATA
+
+
+def test_an_encrypting_migration_names_the_plaintext_that_it_keeps(tmp_path, caplog):
+    path = extract("honu-2-crashed", tmp_path) / "lmdb"
+    (path / "salvage").touch()
+    read(path, encrypt_existing=True, **KEYED)
+    assert re.search(r"damaged-\d+: is not encrypted", caplog.text)
+
+
+def test_a_missing_library_is_named(tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.modules, "cryptography.exceptions", None)
+    with pytest.raises(BadInput, match="pip install cryptography"):
+        honu.open(tmp_path, **OWN)

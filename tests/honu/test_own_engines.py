@@ -1,16 +1,20 @@
 """A conversion or a salvage keeps the data of a user's engine, wherever that is."""
 
 import os
+import re
 import shutil
+import sys
 from contextlib import closing
 
 import pytest
 
 from concur import BadInput, honu
+from concur.cli.honu.control import opened
+from concur.honu.directory import Directory
 from concur.honu.engines.sqlite import SQLite
 from concur.parts.engine import MemoryTable
 from tests.compat.honu_stores import check_stored, extract
-from tests.honu.helpers import Flat
+from tests.honu.helpers import Flat, contents
 from tests.honu.memory import Memory
 
 
@@ -118,3 +122,85 @@ def test_the_unencrypted_log_is_reported_until_it_is_accepted(open_db, caplog, m
     monkeypatch.setattr(kind, "accepts_local_log", True)
     open_db(engine=kind)
     assert caplog.text == ""
+
+
+@pytest.fixture
+def one_table(tmp_path):
+    class OneTable(Memory):
+        """Has the same rows in any directory, like a table on a server."""
+
+        def __init__(self, directory, durable):
+            super().__init__(tmp_path, durable)
+
+    return OneTable
+
+
+def test_an_engine_may_forget_its_rows_when_it_closes(open_db):
+    class Volatile(Memory):
+        def close(self):
+            self.files.pop(self.directory)
+
+    db = open_db(engine=Volatile)
+    db.put("k", b"1")
+    db.maintain()
+    assert db.get("k") == b"1"
+
+
+@pytest.mark.parametrize("is_plain", [False, True])
+def test_a_new_directory_does_not_erase_an_engines_database(tmp_path, one_table, is_plain):
+    one_table.accepts_local_log = is_plain
+    with honu.open(tmp_path / "lost", engine=one_table) as db:
+        db.put("k", b"1")
+    for _ in range(2):
+        with pytest.raises(BadInput, match="already holds") as raised:
+            honu.open(tmp_path / "new", engine=one_table)
+    (tmp_path / "new/honu.json").write_text(re.search("{.*}", str(raised.value))[0])
+    (tmp_path / "new/salvage").touch()
+    with honu.open(tmp_path / "new", engine=one_table) as db:
+        assert db.get("k") == b"1"
+
+
+def test_an_interrupted_creation_starts_again(open_db, one_table, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(Directory, "finish_creation", lambda _: sys.exit())
+        with pytest.raises(SystemExit):
+            open_db(engine=one_table)
+    assert not [*open_db(engine=one_table).iter()]
+
+
+def test_a_backup_does_not_overwrite_its_source(open_db, tmp_path, one_table):
+    for key in "ab":  # before the first fold, and after it
+        with open_db(engine=one_table) as db:
+            db.put(key, b"1")
+            with pytest.raises(BadInput, match="live database"):
+                db.backup(tmp_path / "backup")
+    assert dict(open_db(engine=one_table).iter()) == {"a": b"1", "b": b"1"}
+
+
+def test_a_backup_replaces_the_rows_of_a_deleted_one(open_db, tmp_path):
+    db = open_db(engine=Memory)
+    db.backup(path := tmp_path / "backup")
+    shutil.rmtree(path)
+    db.put("k", b"1")
+    db.backup(path)
+    with honu.open(path, engine=Memory) as copy:
+        assert copy.get("k") == b"1"
+
+
+def test_a_salvage_finds_the_key_without_the_engines_empty_folder(open_db, tmp_path, monkeypatch):
+    with open_db(engine=Memory) as db:
+        unfolded = dict(Memory.files)
+        db.put("k", b"1")
+    monkeypatch.setattr(Memory, "files", unfolded)
+    (tmp_path / "data/engine").rmdir()
+    (tmp_path / "data/salvage").touch()
+    assert open_db(engine=Memory).get("k") == b"1"
+
+
+def test_a_commands_backup_goes_through_the_owners_engine(open_db, tmp_path):
+    open_db(engine=Encrypted).put("k", b"secret value")
+    with opened(tmp_path / "data") as command:
+        command.backup(tmp_path / "backup")
+    assert not any(b"secret" in data for data in contents(tmp_path).values())
+    with honu.open(tmp_path / "backup", engine=Encrypted) as copy:
+        assert copy.get("k") == b"secret value"

@@ -14,9 +14,10 @@ from typing import Any
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.honu.directory import CLOSED, PARTIAL, USED, Directory, expand_home
-from concur.honu.engines.base import failure
+from concur.honu.engines.base import Engine, despite_damage, failure
 from concur.honu.errors import StorageError
-from concur.honu.rebuild import rows_of, write_store
+from concur.honu.pages import Pages
+from concur.honu.rebuild import fill_store, new_engine, rows_of
 from concur.honu.store import Store
 from concur.parts.engine import LOST, Row
 
@@ -77,9 +78,24 @@ def _fill(directory: Directory, store: Store, head: int, rows: Iterator[Any]) ->
             yield key, row
 
     directory.start_creation(kind.name, sealing.key_id, PARTIAL)
-    write_store(directory.path, kind, sealing, head, noting_losses())
+    with closing(new_engine(directory.path, kind)) as engine:
+        if _is_live(sealing.wrap(engine), store):
+            raise BadInput(
+                f"{directory.path}: the engine {kind.name!r} finds a live database here, which the "
+                "backup would overwrite; make it keep separate rows for each directory"
+            )
+        fill_store(directory.path, engine, sealing, head, noting_losses())
     directory.mark_backup()
     (directory.path / USED).touch(0o600)
     (directory.path / USED).write_bytes(CLOSED)
     directory.finish_creation(PARTIAL)
     return not lost
+
+
+def _is_live(engine: Engine, store: Store) -> bool:
+    """Return whether `engine` has the pages of `store`, or of another one that has folded."""
+    own = store.table.pages.root.cursor
+    with despite_damage():
+        found = Pages(engine, store.path).root.cursor
+        return found == own or found[0] > 0
+    return False

@@ -8,6 +8,7 @@ bytes and the message, since a machine that is restored with its memory may repe
 
 from hashlib import sha256
 
+from concur.errors import BadInput
 from concur.honu import identity
 
 KEY_BYTES = 32
@@ -21,10 +22,13 @@ class Cipher:
 
     def __init__(self, key: bytes) -> None:
         # Imported here, so that an unencrypted store does not load the library.
-        from cryptography.exceptions import InvalidTag
-        from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-        from cryptography.hazmat.primitives.hashes import SHA256
-        from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+        try:
+            from cryptography.exceptions import InvalidTag
+            from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+            from cryptography.hazmat.primitives.hashes import SHA256
+            from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+        except ImportError as error:
+            raise BadInput(f"encryption: {error}; run: pip install cryptography") from None
 
         def derive(purpose: bytes, size: int) -> bytes:
             return HKDF(SHA256(), size, b"honu", purpose).derive(key)

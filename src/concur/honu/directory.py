@@ -23,7 +23,7 @@ from concur.errors import BadInput
 from concur.honu.engines import is_built_in
 from concur.honu.engines.base import RECOVERY, Engine
 from concur.honu.engines.locks import DESCRIPTORS
-from concur.honu.errors import Locked, StorageError
+from concur.honu.errors import Locked, StorageError, WrongKey
 from concur.honu.log import HEAD, Cursor
 from concur.honu.segments import HASH, PUBLISHED, Published, give_to_owner, seal, unseal
 
@@ -39,7 +39,7 @@ PARTIAL = "honu.json.partial"
 ENGINE = "engine"
 LOG = "log"
 SEALED = "sealed"
-"""An empty file in an encrypted log's folder, for the advice on a lost manifest."""
+"""This file in an encrypted log's folder repeats the `key_id`, in case the manifest is lost."""
 BUILDING = "honu.draft"
 NEXT = "honu.next"
 """A rebuilt store passes through these two folders; see `rebuild.py`."""
@@ -72,6 +72,8 @@ class Directory:
         self.format = FORMAT
         self.key_id = ""
         """Empty without encryption, or else `KEY_IN_ENGINE` or the fingerprint of the key."""
+        self.is_migrating = False
+        """Whether a migration has checked an old store, and may have changed its engine's files."""
         self._existed = path.exists()
         if self._existed and not path.is_dir():
             raise BadInput(f"{path}: is a file, expected a directory")
@@ -130,26 +132,41 @@ class Directory:
                 )
             case {"format": 5, "engine": str(engine), "key": str(key)} if engine and _is_id(key):
                 self.format, self.engine, self.key_id = FORMAT, engine, key
+            case {"format": 5, "engine": str(engine), "from": 1} if engine:
+                self.format, self.engine, self.is_migrating = 1, engine, True
             case {"format": 1 | 3 as version, "engine": str(engine)} if (
                 engine and "key" not in manifest
             ):
                 self.format, self.engine = version, engine
             case _:
                 raise BadInput(f"{self.path}: {MANIFEST} is damaged{self._manifest_advice()}")
+        if self.format == FORMAT and self._log_key_id() not in ("", self.key_id):
+            raise WrongKey(
+                f"{self.path}: is encrypted with a key that {MANIFEST} does not record; restore "
+                f"backups only to a new directory{self._manifest_advice()}"
+            )
+
+    def _log_key_id(self) -> str:
+        """Return the `key_id` that the log records, if that is intact."""
+        with suppress(OSError, ValueError):
+            if _is_id(key_id := (self.find(LOG) / SEALED).read_text()):
+                return key_id
+        return ""
 
     def _manifest_advice(self) -> str:
         """Return how to rewrite the manifest, judging by the other files."""
         if not (folder := self.path / ENGINE).is_dir():
             return ""
         engine = next((name for name, file in _SIGNS.items() if (folder / file).exists()), "NAME")
-        if (self.path / LOG / SEALED).exists():
+        key_id = self._log_key_id()
+        if not key_id and (self.path / LOG / SEALED).exists():
             return (
                 f"; to recover the database, copy {MANIFEST} from a backup, or from a new database "
                 "with the same engine and encryption key"
             )
         version = FORMAT if (self.path / LOG / HEAD).exists() else 1
         return (
-            f'; to recover the database, write {{"format":{version},"engine":"{engine}"}} to '
+            f"; to recover the database, write {manifest_text(engine, key_id, version)} to "
             f"{MANIFEST} (for your own engine class, use its `name`)"
         )
 
@@ -164,11 +181,17 @@ class Directory:
             raise torn(self.path, f"it has both {files[0]} and {files[1]}")
 
     def write_manifest(self, engine: str, key_id: str, file: Path) -> None:
-        manifest = {"format": FORMAT, "engine": engine}
-        if key_id:
-            manifest |= {"format": SEALED_FORMAT, "key": key_id}
+        self._write(file, manifest_text(engine, key_id).encode())
+
+    def mark_migrating(self) -> None:
+        """Record `is_migrating`, in a manifest that earlier releases refuse."""
+        manifest = {"format": SEALED_FORMAT, "engine": self.engine, "from": self.format}
+        self._write(self.path / DRAFT, msgspec.json.encode(manifest))
+        self.finish_creation()
+
+    def _write(self, file: Path, data: bytes) -> None:
         file.touch(0o600)
-        file.write_bytes(msgspec.json.encode(manifest))
+        file.write_bytes(data)
         give_to_owner(file, self.path)
         sync(file, file.parent)
 
@@ -279,6 +302,14 @@ def expand_home(path: str | os.PathLike[str]) -> Path:
         raise BadInput(f"path: {path!r}, expected a directory")
     given = os.fspath(path)
     return Path(given if os.path.exists(given.partition("/")[0]) else os.path.expanduser(given))
+
+
+def manifest_text(engine: str, key_id: str, version: int = FORMAT) -> str:
+    """Return the contents of a manifest."""
+    manifest = {"format": version, "engine": engine}
+    if key_id:
+        manifest |= {"format": SEALED_FORMAT, "key": key_id}
+    return msgspec.json.encode(manifest).decode()
 
 
 def _is_id(key_id: str) -> bool:

@@ -49,6 +49,11 @@ class Encryption:
             raise BadInput("encrypt_existing: has no effect without `encryption_key`")
         return Sealing()
 
+    def is_pending(self, directory: Directory) -> bool:
+        """Return whether the caller asks for a conversion that the store has not had."""
+        replaces_key = self.key is not None and directory.key_id == KEY_IN_ENGINE
+        return self.converts and (replaces_key or not directory.key_id)
+
     def check(self, directory: Directory, may_convert: bool) -> Sealing:
         """Return the sealing that the caller's key gives an existing store. Raises WrongKey."""
         path = directory.path
@@ -59,13 +64,12 @@ class Encryption:
             if sealing.key_id != directory.key_id:
                 raise WrongKey(f"{path}: wrong encryption key; pass the one it was encrypted with")
             return sealing
-        if self.key and directory.key_id:
-            raise WrongKey(f"{path}: keeps its key in its engine; pass no encryption key")
-        if self.converts and not (directory.key_id or may_convert):
+        if self.is_pending(directory) and not may_convert:
             raise BadInput(f"{path}: cannot be encrypted while it is read-only or open elsewhere")
         if self.key and not self.converts:
+            state = "keeps its key in its engine" if directory.key_id else "is not encrypted"
             raise WrongKey(
-                f"{path}: is not encrypted; pass no key, or convert it with encrypt_existing=True "
+                f"{path}: {state}; pass no key, or convert it with encrypt_existing=True "
                 "or `concur honu encrypt`"
             )
         return Sealing()
@@ -86,7 +90,7 @@ def read_key(engine: Snapshot, path: Path) -> Sealing:
     if isinstance(engine, Engine) and engine.scan(b"", None, 1) and not _has_root(engine, path):
         raise WrongKey(
             f"{path}: the engine does not return what was stored, as with a wrong encryption key; "
-            "correct its key, or else restore a backup to a new directory"
+            "open it with its own class and key, or else restore a backup to a new directory"
         )
     raise torn(path, _LOST)
 

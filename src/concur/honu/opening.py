@@ -18,9 +18,10 @@ from concur.honu.directory import (
     LOG,
     MANIFEST,
     Directory,
+    manifest_text,
     torn,
 )
-from concur.honu.engines import BUILT_IN, Engine, Snapshot, engine_class
+from concur.honu.engines import BUILT_IN, Engine, Snapshot, engine_class, is_built_in
 from concur.honu.engines.base import failure
 from concur.honu.engines.built_in import BuiltIn, reading, scratch
 from concur.honu.engines.locks import DESCRIPTORS
@@ -30,17 +31,17 @@ from concur.honu.guard import Guard
 from concur.honu.keys import Encryption, needs_sealed_log, read_key, recover_key, salvage_key
 from concur.honu.maintenance import Upkeep
 from concur.honu.migration import OLD_ENGINES, migrate
-from concur.honu.migration.encryption import encrypt
-from concur.honu.pages import Pages
+from concur.honu.migration.encryption import encrypt, warn_of_plaintext
+from concur.honu.pages import END, Pages
 from concur.honu.policies import Choose
 from concur.honu.salvage import salvage
-from concur.honu.sealing import Sealing
+from concur.honu.sealing import KEY_ROWS, Sealing
 from concur.honu.sharing.guest import Guest
 from concur.honu.space import make_room_to_open
 from concur.honu.store import Store
 from concur.honu.tail import Tail
 from concur.parts.engine import MemoryTable, Table, walk
-from concur.protocols.honu.records import Records, configure
+from concur.protocols.honu.records import Records, configure, holds_store
 from concur.protocols.honu.settings import Settings
 
 logger = get_logger("concur.honu")
@@ -109,6 +110,9 @@ class Files:
         self._may_be_copy = False
         self._guard: Guard | None = None
         self._engine: ExitStack | None = None
+        self._creation = opened.enter_context(ExitStack())
+        self._new_engine: Engine | None = None
+        """A user's engine stays open after `_creation`, since it may keep its rows in memory."""
 
     @property
     def kind(self) -> type[Engine]:
@@ -129,13 +133,14 @@ class Files:
         if not directory.engine:
             self._create(choose, encryption)
             return True
+        converts = encryption.is_pending(directory)
         self._recover(choose, encryption)
-        if self.directory.key_id:
-            return False
-        if encryption.converts:
+        if encryption.is_pending(directory):  # a migration also encrypts
             self.sealing = encryption.for_new_store(kind)
             encrypt(directory, kind, choose, self.sealing)
-        elif needs_sealed_log(kind):
+        if converts:
+            warn_of_plaintext(self._path)
+        elif needs_sealed_log(kind) and not self.directory.key_id:
             logger.warning(
                 "%s: keeps recent values unencrypted in log/, outside the engine %s; open it once "
                 "with encrypt_existing=True, or set `accepts_local_log = True` in the class",
@@ -150,8 +155,16 @@ class Files:
             raise BadInput(f"{path}: has no {MANIFEST}, expected a Honu database to read")
         configure(table := MemoryTable(), choose(Settings(identity.new_replica()), True))
         self.sealing = encryption.for_new_store(kind)
+        is_resumed = (path / LOG).exists()
         self.directory.start_creation(kind.name, self.sealing.key_id)
-        rebuild.write_store(path, kind, self.sealing, 0, walk(table, b""))
+        engine = self._creation.enter_context(closing(rebuild.new_engine(path, kind)))
+        if not is_resumed:
+            _require_no_store(path, engine, self.sealing)
+        rebuild.fill_store(path, engine, self.sealing, 0, walk(table, b""))
+        if is_built_in(kind):
+            self._creation.close()
+        else:
+            self._new_engine = engine
         self.directory.finish_creation()
 
     def _recover(self, choose: Choose, encryption: Encryption) -> None:
@@ -160,6 +173,9 @@ class Files:
         self._may_be_copy = directory.may_be_copy()
         is_copy = directory.is_copy()
         is_old = directory.format < FORMAT
+        if directory.wants_salvage() and not (issubclass(kind, BuiltIn) or self.read_only):
+            with suppress(FileExistsError):  # the engine may have its rows elsewhere
+                (directory.path / ENGINE).mkdir(0o700)
         if is_old:
             self.sealing = encryption.for_new_store(kind)
         elif directory.key_id == KEY_IN_ENGINE:
@@ -290,6 +306,9 @@ class Files:
             return sealing.wrap(self._engine.enter_context(reading(kind, folder)))
         make_room_to_open(self.directory.path / LOG)
         self._engine.callback(self.directory.give_to_owner)
+        if self._new_engine is not None:
+            self._engine.push(self._creation.pop_all())
+            return sealing.wrap(self._new_engine)
         return sealing.wrap(self._engine.enter_context(closing(kind(folder, True))))
 
     def _start_folding(self) -> None:
@@ -333,6 +352,25 @@ class Files:
         if self._guard:
             self._guard.lost = True  # under gevent, the folding thread goes on in the child
             os.close(self._guard.manifest)
+
+
+def _require_no_store(path: Path, engine: Engine, sealing: Sealing) -> None:
+    """Raise BadInput if the engine of the new directory `path` has another directory's store."""
+    if engine.get(KEY_ROWS[0]):
+        manifest = manifest_text(engine.name, KEY_IN_ENGINE)
+    elif engine.get(END):
+        manifest = manifest_text(engine.name, "")
+    elif sealing.wrap(engine).get(END):
+        manifest = manifest_text(engine.name, sealing.key_id)
+    elif holds_store(cast(Table, engine)):  # it raises for any other rows
+        manifest = manifest_text(engine.name, "", 1)
+    else:
+        return
+    raise BadInput(
+        f"{path}: is new, but its engine already holds a database; open that database's directory, "
+        "which has its latest writes, or empty the engine. If the directory is lost, write "
+        f"{manifest} to {MANIFEST} here, and create an empty file `salvage`"
+    )
 
 
 def _verify(directory: Directory, kind: type[Engine], sealing: Sealing) -> None:

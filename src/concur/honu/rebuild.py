@@ -20,6 +20,7 @@ from concur.honu import identity, pages
 from concur.honu.directory import (
     BUILDING,
     ENGINE,
+    FORMAT,
     LOG,
     MANIFEST,
     NEXT,
@@ -52,14 +53,33 @@ def write_store(
     folder: Path, kind: type[Engine], sealing: Sealing, head: int = 0, rows: Iterable[Row] = ()
 ) -> None:
     """Create an empty log in `folder`, and an engine with the sorted `rows`."""
+    with closing(new_engine(folder, kind)) as engine:
+        fill_store(folder, engine, sealing, head, rows)
+
+
+def new_engine(folder: Path, kind: type[Engine]) -> Engine:
+    """Open the engine of a new store in `folder`. One that keeps rows elsewhere may have some."""
     (folder / ENGINE).mkdir(0o700)
+    return kind(folder / ENGINE, True)
+
+
+def fill_store(
+    folder: Path, engine: Engine, sealing: Sealing, head: int, rows: Iterable[Row]
+) -> None:
+    """Like `write_store`, with a `new_engine`, which stays open."""
     Log.create(folder / LOG, id=bytes.fromhex(identity.host.random_hex(16)))
-    with closing(Log(folder / LOG, False)) as log, closing(kind(folder / ENGINE, True)) as engine:
+    with closing(Log(folder / LOG, False)) as log:
         sealing.commit_key(engine)
         pages.create(sealing.wrap(engine), log.head, head, rows)
-    if sealing.cipher:
-        (folder / LOG / SEALED).touch(0o600)
+    _record_key_id(folder / LOG, sealing)
     sync(folder / ENGINE, folder)
+
+
+def _record_key_id(log: Path, sealing: Sealing) -> None:
+    if sealing.cipher:
+        (log / SEALED).touch(0o600)
+        (log / SEALED).write_text(sealing.key_id)
+        sync(log / SEALED, log)
 
 
 def rows_of(view: View) -> Iterator[Row]:
@@ -101,12 +121,15 @@ def commit(directory: Directory, kind: type[Engine], sealing: Sealing, build: Bu
             shutil.rmtree(each.rename(draft))
         draft.mkdir(0o700)
         build(draft)
+        _record_key_id(draft / LOG, sealing)  # it was built with `sealing.staged`
         directory.write_manifest(kind.name, sealing.key_id, draft / MANIFEST)
         draft.rename(ready)
     finally:
         shutil.rmtree(draft, ignore_errors=True)
     sync(directory.path)
     if sealing.key_in_engine and not directory.key_id:  # after a crash, `install` needs it
+        if directory.format < FORMAT:
+            directory.mark_migrating()
         with closing(kind(directory.path / ENGINE, True)) as engine:
             sealing.commit_key(engine)
     (ready / MANIFEST).rename(directory.path / MANIFEST)
@@ -178,7 +201,8 @@ def _refill(kind: type[Engine], sealing: Sealing, folder: Path, staged: Path) ->
             file.unlink()
     with closing(kind(folder, True)) as engine, reading(staging_engine(kind), staged) as new:
         sealing.commit_key(engine)
-        _apply(engine, ((key, None) for key, _ in walk(engine, b"") if key not in KEY_ROWS))
+        kept = KEY_ROWS if sealing.key_in_engine else ()
+        _apply(engine, ((key, None) for key, _ in walk(engine, b"") if key not in kept))
         if sealing.cipher and sealing.key_in_engine:
             _apply(engine, SealedEngine(sealing.cipher, new).pages())
         else:

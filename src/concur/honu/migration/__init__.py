@@ -46,10 +46,8 @@ def migrate(
         table = cast(Table, engine)
         checks = not directory.wants_salvage()
         if checks and isinstance(engine, BuiltIn):
-            # An interrupted migration has checked the log, and then written its key there.
-            is_resumed = sealing.key_in_engine and engine.get(KEY_ROWS[0])
-            problem = (None if is_resumed else log_problem(engine)) or engine.structural_problem()
-            if problem:
+            problem = None if directory.is_migrating else log_problem(engine)
+            if problem := problem or engine.structural_problem():
                 raise torn(folder, problem)
         if not holds_store(table):
             raise directory.damaged("the engine's data is missing")

@@ -1,14 +1,15 @@
-"""Turn an unencrypted store of the current format into a sealed one."""
+"""Seal a store of the current format that has no key, or only one in its engine."""
 
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from pathlib import Path
 
 from concur._internal.loggers import get_logger
+from concur.errors import BadInput
 from concur.honu import rebuild
 from concur.honu.directory import ENGINE, LOG, Directory
 from concur.honu.engines import Engine
 from concur.honu.engines.built_in import reading
-from concur.honu.log import Log
+from concur.honu.keys import read_key
 from concur.honu.pages import Pages
 from concur.honu.policies import Choose
 from concur.honu.sealing import Sealing
@@ -19,12 +20,19 @@ from concur.protocols.honu.records import Records
 def encrypt(directory: Directory, kind: type[Engine], choose: Choose, sealing: Sealing) -> None:
     """Rebuild the locked `directory` with `sealing`, unless it is damaged or `choose` raises."""
     path = directory.path
+    if (path / LOG).is_symlink() or (path / LOG).is_mount():
+        raise BadInput(
+            f"{path / LOG}: is a link or a mount point, so the conversion cannot replace it; move "
+            "its files to an ordinary folder of that name first"
+        )
 
     def build(target: Path) -> None:
         with reading(kind, path / ENGINE, False) as engine:
+            old = read_key(engine, path) if directory.key_id else Sealing()
             pages = Pages(engine, path)
             # The log stays locked until it is deleted, since the last owner's guests may remain.
-            log = locked.enter_context(closing(Log(path / LOG, False, True, pages.root.cursor)))
+            log = old.open_log(path / LOG, False, True, pages.root.cursor)
+            locked.callback(log.close)
             tail = Tail(log, pages)
             tail.replay()
             choose(Records(View(tail)).settings, False)
@@ -36,5 +44,9 @@ def encrypt(directory: Directory, kind: type[Engine], choose: Choose, sealing: S
     with ExitStack() as locked:
         rebuild.commit(directory, kind, sealing, build)
         rebuild.install(directory, kind, sealing)
+
+
+def warn_of_plaintext(path: Path) -> None:
+    """Name the folders in `path` that a conversion has left as they were."""
     for folder in sorted([*path.glob("damaged-*"), *path.glob("replaced-*")]):
         get_logger("concur.honu").warning("%s: is not encrypted; delete it when you can", folder)
