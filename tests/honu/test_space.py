@@ -26,7 +26,7 @@ def fill(db, count=60):
     return values
 
 
-@pytest.mark.parametrize("filler", ["store", "neighbour"])
+@pytest.mark.parametrize("filler", ["store", "neighbour", "both"])
 @pytest.mark.parametrize("engine", ENGINES)
 def test_deleting_makes_a_full_disk_writable(tmp_path, engine, filler):
     mounted = [*ON_SMALL_DISK, tmp_path]
@@ -38,12 +38,12 @@ def test_deleting_makes_a_full_disk_writable(tmp_path, engine, filler):
         kept = {}
         with honu.open(f"{disk}/db", engine=engine, retention="one") as db:
             with suppress(honu.StorageError):
-                while filler == "store" or len(kept) < 60:
+                while filler != "neighbour" or len(kept) < 60:
                     db.put(key := os.urandom(8).hex(), value := os.urandom(50_000))
                     kept[key] = value
         assert len(kept) >= 60
         with suppress(OSError), open(f"{disk}/other", "wb", 0) as other:
-            while filler == "neighbour":
+            while filler != "store":
                 other.write(bytes(1 << 16))
         with honu.open(f"{disk}/db") as db:
             while len(kept) > 5:

@@ -20,7 +20,7 @@ from concur.honu.errors import StorageError
 from concur.honu.pages import Checkpoint, PageWriter, Root
 from concur.honu.pages.layout import CURRENT, FEED, HISTORY
 from concur.honu.sealing import SealedEngine
-from concur.honu.space import PLENTY_BYTES, Space, is_full
+from concur.honu.space import PLENTY_BYTES, RESERVE_STEP_BYTES, Space, is_full
 from concur.honu.tail import ROW_BYTES, Tail, released
 from concur.parts.engine import LOST, Table, walk
 from concur.protocols.honu.feed import Feed, Ring
@@ -185,6 +185,12 @@ class Folder:
             self._check()
             self._space.reserve(size)
 
+    def _lend_reserve(self) -> None:
+        """Resume the engine, and keep just enough to reopen it if it fills the disk again."""
+        self._space.release()
+        self._files.resume()
+        self._space.reserve(min(self._space.available_bytes() // 8, RESERVE_STEP_BYTES))
+
     @contextmanager
     def _using_engine(self) -> Iterator[None]:
         """Prepare the engine for writing, and lend it the reserve if the disk is nearly full."""
@@ -192,7 +198,7 @@ class Folder:
         try:
             self.busy_thread = threading.get_ident()
             if self._space.available_bytes() < PLENTY_BYTES:
-                self._space.release()
+                self._lend_reserve()
             self._files.resume()
             yield
             self._work_bytes = self._files.work_bytes()
@@ -240,10 +246,10 @@ class Folder:
                 except StorageError as error:
                     if not is_full(error):
                         raise
-                    self._space.release()
                     tail.log.drop_before(self._durable_offset)  # peers can compare digests instead
-                    self._files.resume()
+                    self._lend_reserve()
                     self._files.shrink()
+                    self._lend_reserve()
                     self._fold(purge=True, room_bytes=0)
             self.error = None
 
