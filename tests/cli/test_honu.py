@@ -265,5 +265,7 @@ def test_a_database_is_encrypted_and_used_with_a_key_file(tmp_path):
         concur("honu", "put", data, "l", "2", *key)
         concur("honu", "backup", data, copy, *key)
     assert concur("honu", "list", copy, *key).stdout.split() == ["k", "l"]
+    inside = str(file.rename(tmp_path / "copy/key"))
+    assert "inside the database" in concur("honu", "list", copy, "--key-file", inside).stderr
     file.write_bytes(os.urandom(32))
     assert "wrong encryption key" in refused("honu", "get", copy, "k", *key)

@@ -350,3 +350,14 @@ def test_a_missing_library_is_named(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "cryptography.exceptions", None)
     with pytest.raises(BadInput, match="pip install cryptography"):
         honu.open(tmp_path, **OWN)
+
+
+def test_a_conversion_on_a_full_disk_says_what_it_needs(tmp_path, monkeypatch):
+    def fail(self):
+        raise OSError("No space left on device")
+
+    before = contents(fill(tmp_path))
+    monkeypatch.setattr(SQLite, "commit", fail)
+    with pytest.raises(honu.StorageError, match="second copy; the database is unchanged"):
+        honu.open(tmp_path, encrypt_existing=True, **KEYED)
+    assert contents(tmp_path) == before

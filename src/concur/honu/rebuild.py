@@ -33,8 +33,10 @@ from concur.honu.directory import (
 from concur.honu.engines import Engine, engine_class, is_built_in
 from concur.honu.engines.base import transaction
 from concur.honu.engines.built_in import reading
+from concur.honu.errors import StorageError
 from concur.honu.log import Log
 from concur.honu.sealing import KEY_ROWS, SealedEngine, Sealing
+from concur.honu.space import is_full
 from concur.honu.tail import View
 from concur.messages import encode
 from concur.parts.engine import LOST, Row, walk
@@ -124,6 +126,13 @@ def commit(directory: Directory, kind: type[Engine], sealing: Sealing, build: Bu
         _record_key_id(draft / LOG, sealing)  # it was built with `sealing.staged`
         directory.write_manifest(kind.name, sealing.key_id, draft / MANIFEST)
         draft.rename(ready)
+    except (OSError, StorageError) as error:
+        if not is_full(error):
+            raise
+        raise StorageError(
+            f"{directory.path}: the disk is full, and a conversion or a salvage needs room for a "
+            "second copy; the database is unchanged, so free some space and try again"
+        ) from error
     finally:
         shutil.rmtree(draft, ignore_errors=True)
     sync(directory.path)

@@ -223,7 +223,9 @@ def list_keys(
     if limit is not None:
         whole("--limit", limit, 1, 2**31)
     after = wait.arguments()
-    with opened(directory, values=False, encryption=Encryption(read_key_file(key_file))) as db:
+    with opened(
+        directory, values=False, encryption=Encryption(read_key_file(key_file, directory))
+    ) as db:
         pairs = db.namespace(namespace).iter(
             prefix, start=start, stop=stop, limit=limit and limit + 1, reverse=reverse, **after
         )
@@ -380,7 +382,10 @@ def _open(
     from concur.honu.keys import Encryption
 
     return opened(
-        directory, writes, creates, encryption=Encryption(read_key_file(key_file), converts)
+        directory,
+        writes,
+        creates,
+        encryption=Encryption(read_key_file(key_file, directory), converts),
     )
 
 

@@ -1,16 +1,18 @@
 """`--key-file`. No option takes the key itself, since other users can read a command line."""
 
+import os
 from pathlib import Path
 
 from concur.cli.declarations import option
+from concur.cli.terminal import warn
 from concur.errors import BadInput
 
 HELP = "A file that holds the database's encryption key: 32 random bytes."
 KEY_FILE = option(HELP, "FILE")
 
 
-def read_key_file(file: Path | None) -> bytes | None:
-    """Return the key in `file`, if there is a file. Raises BadInput."""
+def read_key_file(file: Path | None, directory: Path) -> bytes | None:
+    """Return the key of the database `directory` from `file`, if given. Raises BadInput."""
     from concur.honu.cipher import KEY_BYTES
 
     if file is None:
@@ -25,4 +27,6 @@ def read_key_file(file: Path | None) -> bytes | None:
             f"--key-file {file}: expected exactly {KEY_BYTES} bytes, as from "
             f"`head -c {KEY_BYTES} /dev/urandom`"
         )
+    if file.resolve().is_relative_to(os.path.realpath(directory)):
+        warn(f"--key-file {file}: is inside the database, so any copy can be read; move it out")
     return key

@@ -98,7 +98,7 @@ def serve(
             directory,
             prefixes=[*prefix] if prefix else None,
             conflicts=by_prefix or conflicts,
-            encryption_key=read_key_file(key_file),
+            encryption_key=read_key_file(key_file, directory),
             **vars(site),
         )
     except (BadInput, honu.StorageError) as error:
