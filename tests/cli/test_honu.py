@@ -190,6 +190,19 @@ def test_help_shows_an_example(name):
     assert f"concur honu {name}" in shown.partition("Example")[2]
 
 
+@pytest.mark.parametrize("is_open", [False, True])
+def test_maintain_collects_tombstones(tmp_path, is_open):
+    path = str(tmp_path / "data")
+    assert "holds no Honu database" in refused("honu", "maintain", path)
+    with honu.open(path, retention="one", maintenance_interval_s=None) as db:
+        db.put("k", b"v")
+        db.delete("k")
+        if not is_open:
+            db.close()
+        assert concur("honu", "maintain", path).stdout == f"maintained {path}\n"
+        assert concur_json("honu", "status", path)["tombstones_collected"] == 1
+
+
 def test_rejoin_makes_only_a_removed_site_a_new_member(tmp_path):
     with honu.open(tmp_path) as db:
         old = db.replica

@@ -64,7 +64,7 @@ MODULES = {
     "honu": "concur.cli.honu.commands",
     "honu serve": "concur.cli.honu.serve",
     **_each("honu", "get put delete list history lost status", "concur.cli.honu.commands"),
-    **_each("honu", "accept rejoin backup encrypt remove", "concur.cli.honu.commands"),
+    **_each("honu", "accept rejoin maintain backup encrypt remove", "concur.cli.honu.commands"),
 }
 """The module of each command, in the order of `--help`.
 

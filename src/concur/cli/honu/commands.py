@@ -100,6 +100,14 @@ REJOIN_EXAMPLES = """Example:
 
 concur honu rejoin data"""
 
+MAINTAIN_EXAMPLES = """Example:
+
+concur honu maintain data
+
+The default retention keeps every version, so deleted values keep their space.
+
+Exit status: 0, or 2 if it failed, or 3 if the application did not answer."""
+
 BACKUP_EXAMPLES = """Examples:
 
 concur honu backup data backups/monday
@@ -344,6 +352,13 @@ def rejoin(directory: Path = DIRECTORY, key_file: Path | None = KEY_FILE) -> Non
         db.rejoin()
         replica = db.replica
     print(f"rejoined as replica {replica}")
+
+
+def maintain(directory: Path = DIRECTORY, key_file: Path | None = KEY_FILE) -> None:
+    """Apply retention, collect tombstones and free disk space, even while the database is open."""
+    with _open(directory, key_file, writes=True) as db:
+        db.maintain()
+    print(f"maintained {_text(os.fsencode(directory))}")
 
 
 def backup(
