@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 
 from concur import honu
-from concur.honu import folding
+from concur.honu import folding, space
 from tests.honu.helpers import DEADLINE_S, ENGINES, command
 
 ON_SMALL_DISK = ["unshare", "-rm", "sh", "-c", 'mount -t tmpfs -o size=12m none "$0" && "$@"']
@@ -72,6 +72,33 @@ def test_maintain_gives_the_space_of_deleted_values_back(open_db, tmp_path, engi
     db.put("new", b"1")
     db.close()
     assert list(open_db(**options).iter()) == [kept, ("new", b"1")]
+
+
+def test_a_batch_of_deletes_must_leave_room_to_maintain(open_db, monkeypatch):
+    db = open_db(retention="one")
+    keys = [f"{number:03}" for number in range(300)]
+    db.batch(dict.fromkeys(keys, b"v"))
+    monkeypatch.setattr(space, "free_bytes", lambda folder: 10_000)
+    with pytest.raises(honu.StorageError, match=r"300 keys at once.*fewer keys at a time"):
+        db.batch(dict.fromkeys(keys))
+    db.batch(dict.fromkeys(keys[:100]))
+    assert list(dict(db.iter())) == keys[100:]
+    monkeypatch.setattr(space, "free_bytes", lambda folder: 1_000_000)
+    db.batch(dict.fromkeys(keys[100:]))
+    assert not list(db.iter())
+
+
+@pytest.mark.parametrize(
+    "retention", [None, "one", {"logs/": "one"}, honu.Retention("window", window_s=60)]
+)
+def test_the_advice_for_a_full_disk_fits_the_retention(open_db, monkeypatch, retention):
+    db = open_db(retention=retention)
+    db.put("large", os.urandom(50_000))
+    monkeypatch.setattr(space, "free_bytes", lambda folder: 0)
+    with pytest.raises(honu.StorageError, match="Free at least 1 MB more") as raised:
+        db.put("refused", b"v")
+    advice = "or delete keys" if retention == "one" else 'or open with retention="one"'
+    assert advice in str(raised.value)
 
 
 def test_a_sqlite_file_without_auto_vacuum_shrinks(open_db, tmp_path):

@@ -22,8 +22,10 @@ from concur.honu.pages.layout import CURRENT, FEED, HISTORY
 from concur.honu.sealing import SealedEngine
 from concur.honu.space import PLENTY_BYTES, RESERVE_STEP_BYTES, Space, is_full
 from concur.honu.tail import ROW_BYTES, Tail, released
+from concur.messages import decode
 from concur.parts.engine import LOST, Table, walk
 from concur.protocols.honu.feed import Feed, Ring
+from concur.protocols.honu.settings import Settings
 from concur.protocols.honu.versions import unpack
 
 FOLD_BYTES = 12 << 20
@@ -174,10 +176,18 @@ class Folder:
             raise self._full(growth - room)
 
     def _full(self, lacking_bytes: int) -> StorageError:
+        with self._tail.lock:
+            row = self._tail.get(b"msettings")
+        policies = dict(decode(row, Settings).retention) if row else {}
+        advice = "delete keys and call `maintain`"
+        if b"" not in policies or any(each.keep != "one" for each in policies.values()):
+            advice = (
+                'open with retention="one", reconfigure=True, which drops all past versions, and '
+                f"then {advice}. A delete frees nothing while retention keeps the past version"
+            )
         return StorageError(
             f"{self._tail.pages.path}: the disk is full, except for the room that deletes need. "
-            f"Free over {ceil(lacking_bytes / 1e6)} MB so that it is not full, or delete keys and "
-            'call `maintain`; to drop past versions, open with retention="one", reconfigure=True'
+            f"Free at least {ceil(lacking_bytes / 1e6)} MB more so that it is not full, or {advice}"
         )
 
     def _resize_reserve(self) -> None:

@@ -19,6 +19,7 @@ from concur.honu.access import Access, T, close_all
 from concur.honu.errors import Closed, StorageError
 from concur.honu.log import Log
 from concur.honu.pages import Pages
+from concur.honu.pages.layout import CURRENT
 from concur.honu.space import PLENTY_BYTES, Space, is_full, measuring_interval_bytes
 from concur.honu.tail import Tail, View, released
 from concur.messages import decode
@@ -35,6 +36,11 @@ logger = get_logger("concur.honu")
 
 TURNSTILE_S = 0.1
 """The longest that a write gives way to a step, which may itself be waiting for the same thread."""
+
+SMALL_DELETE_KEYS = 100
+"""A transaction may delete this many keys however full the disk is."""
+DELETE_ROOM_FACTOR = 4
+"""A tombstone is logged and folded, and so is its collection, before its room comes back."""
 
 _open_stores: set["Store"] = set()
 
@@ -190,7 +196,7 @@ class Store(Access):
             self._prepare()
         if self._turnstile.locked() and self._turnstile.acquire(timeout=TURNSTILE_S):
             self._turnstile.release()
-        result = self._transact(work)
+        result = self._transact(work, limits_deletes=True)
         if self.listeners:
             self.notify()
         return result
@@ -221,6 +227,22 @@ class Store(Access):
         if (held := tail.size_bytes / folding.FOLD_BYTES) >= scale:
             self._fold_scale = held + (1 if self._is_full else 1 / 16)
         self._measure_at = self.log.head[0] + measuring_interval_bytes(self.log.head[0], available)
+
+    def _require_room_to_delete(self, writes: dict[bytes, Any]) -> None:
+        """Refuse a transaction whose tombstones would leave `maintain` no room to collect them."""
+        if (available := self._space.available_bytes()) >= PLENTY_BYTES:
+            return
+        sizes = [
+            3 * len(key) + len(row)  # the history and the index of tombstones repeat the key
+            for key, row in writes.items()
+            if row and key.startswith(CURRENT) and not folding.is_value(key, row)
+        ]
+        if len(sizes) > SMALL_DELETE_KEYS and DELETE_ROOM_FACTOR * sum(sizes) > available:
+            raise StorageError(
+                f"{self.path}: the disk is too full to delete {len(sizes):,} keys at once, so "
+                f"nothing was written. Delete fewer keys at a time, such as {SMALL_DELETE_KEYS}, "
+                "and call `maintain`"
+            )
 
     def _commit(self, view: View) -> None:
         """Commit `view`. Only deletes and bookkeeping may use the room that is kept back."""
@@ -303,7 +325,7 @@ class Store(Access):
             with self.read_lock:
                 tail.views.remove(view)
 
-    def _transact(self, work: Callable[[Records], T]) -> T:
+    def _transact(self, work: Callable[[Records], T], limits_deletes: bool = False) -> T:
         with self._write_lock:
             if self._in_transaction:
                 raise self._reentered()
@@ -321,6 +343,8 @@ class Store(Access):
                 view: View = records.table  # type: ignore[assignment]
                 if writes := view.writes:
                     self.check()
+                    if limits_deletes and len(writes) > SMALL_DELETE_KEYS:
+                        self._require_room_to_delete(writes)
                     self._commit(view)
                     if b"msettings" in writes:
                         self._load_settings()
