@@ -302,7 +302,7 @@ class Folder:
         try:
             writer = PageWriter(self._tail.pages, self._engine.begin())
             part_bytes = min(max(room_bytes // 16, PART_BYTES_MIN), PART_BYTES_MAX)
-            writer.commit_in_parts(part_bytes, commit_part)
+            writer.commit_in_parts(now.cursor, part_bytes, commit_part)
             if room_bytes < 2 * self._tail.size_bytes:
                 _write(writer, _take_deletes(writes))
                 writer.end_part()
@@ -316,6 +316,7 @@ class Folder:
                 chain=chain,
                 checkpoints=kept,
                 scrubbed=self._scrubbed,
+                unfinished=None,
             )
             self._check()
             self._engine.commit()

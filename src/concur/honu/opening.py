@@ -234,7 +234,7 @@ class Files:
         pages = Pages(engine, self._path)
         joins = remote.welcome.head if remote else None
         log = self.sealing.open_log(
-            directory.find(LOG), durable, self.read_only, pages.root.cursor, joins=joins
+            directory.find(LOG), durable, self.read_only, pages.root.reach, joins=joins
         )
         guarded.callback(lambda: log.abandon() if self._guard and self._guard.lost else log.close())
         self._store = store = Store(self._path, log, pages)
@@ -382,11 +382,11 @@ def _verify(directory: Directory, kind: type[Engine], sealing: Sealing) -> None:
         if directory.key_id == KEY_IN_ENGINE:
             sealing = read_key(engine, path)
         pages = Pages(sealing.wrap(engine), path)
-        if (leftovers := directory.leftovers(pages.root.cursor)) and not directory.read_only:
+        if (leftovers := directory.leftovers(pages.root.reach)) and not directory.read_only:
             pages.verify()
             directory.set_aside(leftovers, "the later log that a restored copy did not overwrite")
             return
-        with closing(sealing.open_log(path / LOG, False, True, pages.root.cursor)) as log:
+        with closing(sealing.open_log(path / LOG, False, True, pages.root.reach)) as log:
             Tail(log, pages).replay()
             pages.verify()
 

@@ -70,7 +70,8 @@ def salvage(
             if pages:
                 tail = _last_state(pages, sealing, opened)
                 pages.verify()
-                is_whole = not tail.range(LOST + b"d", LOST + b"e", 1)
+                has_losses = tail.range(LOST + b"d", LOST + b"e", 1)
+                is_whole = not has_losses and tail.applied >= pages.root.reach
         if tail and is_whole:
             rows = (row for row in rows_of(View(tail)) if not row[0].startswith(LOST))
             write_store(target, target_kind, sealing.staged, tail.head, rows)

@@ -31,7 +31,7 @@ def encrypt(directory: Directory, kind: type[Engine], choose: Choose, sealing: S
             old = read_key(engine, path) if directory.key_id else Sealing()
             pages = Pages(engine, path)
             # The log stays locked until it is deleted, since the last owner's guests may remain.
-            log = old.open_log(path / LOG, False, True, pages.root.cursor)
+            log = old.open_log(path / LOG, False, True, pages.root.reach)
             locked.callback(log.close)
             tail = Tail(log, pages)
             tail.replay()

@@ -63,6 +63,7 @@ class Root(msgspec.Struct, frozen=True, array_like=True):
 
     The log is kept from the first of `checkpoints` on. `trees` is sorted by kind. `data_bytes` is
     the size of the current versions. `scrubbed` is the first key of the leaf last verified.
+    `unfinished` is the cursor of a fold that has committed only some of its rows.
     """
 
     cursor: Cursor
@@ -73,6 +74,12 @@ class Root(msgspec.Struct, frozen=True, array_like=True):
     data_bytes: int = 0
     generation: int = 0
     scrubbed: bytes = b""
+    unfinished: Cursor | None = None
+
+    @property
+    def reach(self) -> Cursor:
+        """The cursor up to which the log must be replayed for a consistent state."""
+        return self.unfinished or self.cursor
 
 
 def addresses(level: int, first: bytes) -> tuple[bytes, ...]:

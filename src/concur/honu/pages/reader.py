@@ -212,8 +212,11 @@ class Pages:
             raise self._damaged(f"both copies of the page at {first!r:.60} differ from its hash")
         stop = bytes([first[0] + 1])
         stop = next((key for key, _ in self._walk(first, stop) if key > first), stop)
-        logged = self.logged(first, stop, self.root)
-        return repair_leaf(data, hash, first, stop, [*logged.items()])
+        repairs = []
+        for cursor in filter(None, (self.root.unfinished, self.root.cursor)):  # it may be of either
+            logged = self.logged(first, stop, msgspec.structs.replace(self.root, cursor=cursor))
+            repairs.append(repair_leaf(data, hash, first, stop, [*logged.items()]))
+        return min(repairs, key=lambda repair: len(repair.gaps))
 
     def _damaged(self, evidence: str) -> StorageError:
         return StorageError(

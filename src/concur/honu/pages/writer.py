@@ -50,16 +50,23 @@ class PageWriter(Pages):
         self._table = table
         self._growth_bytes = self._written_bytes = 0
         self._part_bytes = sys.maxsize
+        self._upto = pages.root.reach
         self._commit_part: Callable[[Root], Table] = lambda root: table
 
-    def commit_in_parts(self, part_bytes: int, commit: Callable[[Root], Table]) -> None:
-        """Call `commit(root)` for a new transaction, whenever about `part_bytes` are written."""
+    def commit_in_parts(
+        self, upto: Cursor, part_bytes: int, commit: Callable[[Root], Table]
+    ) -> None:
+        """Call `commit(root)` for a new transaction, whenever about `part_bytes` are written.
+
+        The rows are those of the log at `upto`.
+        """
+        self._upto = upto
         self._part_bytes, self._commit_part = part_bytes, commit
 
     def end_part(self) -> None:
         """Commit the rows so far, unless damage was met: its losses are recorded at the end."""
         if self._written_bytes and not self.repaired:
-            self.root = self.finish()
+            self.root = self.finish(unfinished=self._upto)
             self.engine = self._table = self._commit_part(self.root)
             self._written_bytes = 0
 
