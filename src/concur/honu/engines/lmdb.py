@@ -17,6 +17,7 @@ import threading
 from contextlib import ExitStack, suppress
 from itertools import islice, takewhile
 from pathlib import Path
+from typing import BinaryIO
 
 import lmdb
 from lmdb.verify import VerifyError, verify
@@ -35,7 +36,9 @@ MIB = 1 << 20
 HEAP_BYTES = 64 * MIB
 """The address space that a growing map leaves for the next fold, which could otherwise crash."""
 LOCK_FILE_BYTES = 16 << 10
-DRAFT, COMPACT = "compact.new", "compact.mdb"
+COMPACT = "compact.mdb"
+OVERWRITING = b"Concur is copying compact.mdb to this file.\n"
+"""Replaces the file's header, so that LMDB refuses it. Without this mark, the copy is stale."""
 _PAGE_HEADER = struct.Struct("NxxHI")
 """A page's number, its flags, and the pages that a large value takes from there on."""
 _OVERFLOW = 4
@@ -96,17 +99,32 @@ def _require_all_pages(file: Path, environment: lmdb.Environment) -> None:
     raise torn(file, "it is cut short")
 
 
+def _is_half_overwritten(directory: Path) -> bool:
+    with suppress(FileNotFoundError), (directory / "data.mdb").open("rb") as file:
+        return file.read(len(OVERWRITING)) == OVERWRITING and (directory / COMPACT).exists()
+    return False
+
+
 def _install_compact_copy(directory: Path) -> None:
-    (directory / DRAFT).unlink(missing_ok=True)
-    if (copy := directory / COMPACT).exists():
-        sync(directory)
-        with copy.open("rb") as source, (directory / "data.mdb").open("r+b") as target:
-            shutil.copyfileobj(source, target)
-            target.truncate()
-            target.flush()
-            flush(target.fileno())
-        copy.unlink()
-        sync(directory)
+    """Overwrite the file, its header last."""
+    with (
+        (directory / COMPACT).open("rb") as source,
+        (directory / "data.mdb").open("r+b") as target,
+    ):
+        header = source.read(len(OVERWRITING))
+        target.write(OVERWRITING)
+        _sync_file(target)
+        target.truncate((directory / COMPACT).stat().st_size)
+        shutil.copyfileobj(source, target)
+        _sync_file(target)
+        target.seek(0)
+        target.write(header)
+        _sync_file(target)
+
+
+def _sync_file(file: BinaryIO) -> None:
+    file.flush()
+    flush(file.fileno())
 
 
 class LMDB(BuiltIn):
@@ -120,8 +138,8 @@ class LMDB(BuiltIn):
         directory = self.directory
         self._map_lock = threading.RLock()  # LMDB can move its map only while nothing reads it
         if not self._read_only:
-            _install_compact_copy(directory)
-        self._file = directory / (COMPACT if (directory / COMPACT).exists() else "data.mdb")
+            self._finish_compaction()
+        self._file = directory / (COMPACT if _is_half_overwritten(directory) else "data.mdb")
         self._environment = opened.enter_context(
             lmdb.Environment(str(self._file), 1, subdir=False, readonly=True, lock=False)
             if self._read_only
@@ -131,6 +149,12 @@ class LMDB(BuiltIn):
         if not self._read_only:
             self._environment.begin().abort()  # the first read takes LMDB's last POSIX lock
             opened.enter_context(lasting_lock(directory / "lock.mdb", fcntl.F_RDLCK))
+
+    def _finish_compaction(self) -> None:
+        copy = self.directory / COMPACT
+        if _is_half_overwritten(self.directory) or (self._is_replaced and copy.exists()):
+            _install_compact_copy(self.directory)
+        copy.unlink(missing_ok=True)
 
     def structural_problem(self) -> str | None:
         file = str(self._file)
@@ -177,21 +201,21 @@ class LMDB(BuiltIn):
         return -unused // 2  # a large value needs adjacent pages
 
     def _shrink(self, readers: Readers) -> None:
-        live, draft = self._live_bytes(), self._anchor / DRAFT
+        live, copy = self._live_bytes(), self._anchor / COMPACT
         size = (self._anchor / "data.mdb").stat().st_size
         if size - live < max(size // 10, MIB // 8) or live > free_bytes(self._anchor):
             return
         try:
-            draft.touch(0o600)
-            with draft.open("wb") as file:
+            copy.touch(0o600)
+            with copy.open("wb") as file:
                 self._environment.copyfd(file.fileno(), compact=True)
                 flush(file.fileno())
-            with readers:
-                self._is_replaced = True
-                draft.rename(self._anchor / COMPACT)
-                self._resume(readers)
-        finally:
-            draft.unlink(missing_ok=True)
+            sync(self._anchor)
+        except BaseException:
+            copy.unlink(missing_ok=True)
+            raise
+        self._is_replaced = True
+        self._resume(readers)
 
     def _resume(self, readers: Readers) -> None:
         if self._is_replaced:
