@@ -5,12 +5,14 @@ import shutil
 import sqlite3
 import subprocess
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
 from concur import honu
 from concur.honu import folding, space
-from tests.honu.helpers import DEADLINE_S, ENGINES, command
+from concur.honu.engines import built_in
+from tests.honu.helpers import DEADLINE_S, ENGINES, command, overlay
 
 ON_SMALL_DISK = ["unshare", "-rm", "sh", "-c", 'mount -t tmpfs -o size=12m none "$0" && "$@"']
 
@@ -127,6 +129,39 @@ def test_lmdb_finishes_an_interrupted_compaction(open_db, monkeypatch):
     for read_only in (True, False):
         with open_db(read_only=read_only) as db:
             assert list(db.iter()) == [kept]
+
+
+def test_a_restored_lmdb_ignores_an_earlier_compaction(open_db, tmp_path, monkeypatch):
+    with open_db(engine="lmdb", retention="one") as db:
+        values = fill(db, 20)
+    shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    with monkeypatch.context() as patch, open_db() as db:
+        db.batch(dict.fromkeys(values))
+        patch.setattr(shutil, "copyfileobj", Mock(side_effect=OSError("interrupted")))
+        with pytest.raises(honu.StorageError, match="interrupted"):
+            db.maintain()
+    overlay(tmp_path / "copy", tmp_path / "data")
+    assert dict(open_db().iter()) == values
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_large_store_accepts_puts_with_100_mb_free(open_db, monkeypatch, engine):
+    for module in (space, built_in):
+        monkeypatch.setattr(module, "used_bytes", lambda *folder: 10**10)
+        monkeypatch.setattr(module, "free_bytes", lambda folder: 10**8)
+    db = open_db(engine=engine)
+    assert fill(db, 2) == dict(db.iter())
+
+
+def test_rocksdb_is_reopened_to_compact_after_a_background_error(open_db, tmp_path):
+    db = open_db(engine="rocksdb", retention="one")
+    db.batch(dict.fromkeys(fill(db, 20)))
+    engine = db._store.engine
+    engine._database = refusing = Mock(wraps=engine._database)
+    refusing.property_int_value.return_value = 1
+    refusing.compact_range.return_value = None
+    db.maintain()
+    assert size(tmp_path) < 500_000
 
 
 @pytest.mark.parametrize("parts", [1, 6, 9])

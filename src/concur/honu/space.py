@@ -17,6 +17,8 @@ RESERVE_BYTES_MAX = 16 << 20
 RESERVE_STEP_BYTES = 128 << 10
 MARGIN_BYTES = 2 << 20
 COMPACTION_BYTES_MAX = 256 << 20
+"""The largest engine that is compacted whole during a fold."""
+WORK_BYTES_MAX = 64 << 20
 """The most room that is kept for an engine to rewrite its files."""
 PLENTY_BYTES = 512 << 20
 """More than a store ever keeps back."""

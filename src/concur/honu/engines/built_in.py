@@ -13,7 +13,7 @@ from concur._internal.paths import FilePath
 from concur.honu.engines.base import Engine, Snapshot, failure, reporting
 from concur.honu.engines.locks import anchored
 from concur.honu.errors import Closed, StorageError
-from concur.honu.space import COMPACTION_BYTES_MAX, free_bytes, is_full, used_bytes
+from concur.honu.space import COMPACTION_BYTES_MAX, WORK_BYTES_MAX, free_bytes, is_full, used_bytes
 from concur.parts.engine import Row, Table
 
 Writes = dict[bytes, bytes | None]
@@ -218,7 +218,7 @@ class MergeTree(BuiltIn):
             raise
 
     def _work_bytes(self) -> int:
-        return min(used_bytes(self._anchor), COMPACTION_BYTES_MAX)
+        return min(used_bytes(self._anchor), WORK_BYTES_MAX)
 
     def _resume(self, readers: Readers) -> None:
         if self._stopped_by:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from rocksdict import AccessType, BlockBasedOptions, Options, Rdict, WriteBatch
 
-from concur.honu.engines.built_in import MergeTree, Writes, scratch
+from concur.honu.engines.built_in import MergeTree, Readers, Writes, scratch
 from concur.honu.engines.locks import lasting_lock
 from concur.honu.space import is_full
 from concur.parts.engine import Row
@@ -102,6 +102,14 @@ class RocksDB(MergeTree):
         if self.durable:
             self._database.flush_wal(True)  # unlike a synced write, this releases the GIL
         self._may_flush = True
+
+    def _shrink(self, readers: Readers) -> None:
+        # After a full disk, and until it is reopened, RocksDB skips each compaction whose input
+        # exceeds the free space, even if all of its rows are deleted.
+        if not self._stopped_by and self._database.property_int_value("rocksdb.background-errors"):
+            self._stopped_by, self._is_compact = "a compaction has failed", False
+            self._resume(readers)
+        super()._shrink(readers)
 
     def _compact(self) -> None:
         self._database.compact_range(None, None)
