@@ -76,6 +76,16 @@ def test_maintain_gives_the_space_of_deleted_values_back(open_db, tmp_path, engi
     assert list(open_db(**options).iter()) == [kept, ("new", b"1")]
 
 
+def test_a_delete_that_frees_nothing_must_leave_room_to_prune(open_db, monkeypatch):
+    db = open_db(retention={"logs/": "one"})
+    db.batch({"kept": os.urandom(600_000), "logs/1": b"v"})
+    monkeypatch.setattr(space.Space, "available_bytes", lambda self: 10_000)
+    with pytest.raises(honu.StorageError, match="Free some space, or open with retention"):
+        db.delete("kept")
+    db.delete("logs/1")
+    assert list(dict(db.iter())) == ["kept"]
+
+
 def test_a_batch_of_deletes_must_leave_room_to_maintain(open_db, monkeypatch):
     db = open_db(retention="one")
     keys = [f"{number:03}" for number in range(300)]

@@ -20,7 +20,15 @@ from concur.honu.errors import Closed, StorageError
 from concur.honu.log import Log
 from concur.honu.pages import Pages
 from concur.honu.pages.layout import CURRENT
-from concur.honu.space import PLENTY_BYTES, Space, is_full, measuring_interval_bytes
+from concur.honu.space import (
+    PLENTY_BYTES,
+    RESERVE_BYTES_MAX,
+    RESERVE_STEP_BYTES,
+    Space,
+    is_full,
+    measuring_interval_bytes,
+    used_bytes,
+)
 from concur.honu.tail import Tail, View, released
 from concur.messages import decode
 from concur.parts.engine import Row, Table
@@ -38,7 +46,7 @@ TURNSTILE_S = 0.1
 """The longest that a write gives way to a step, which may itself be waiting for the same thread."""
 
 SMALL_DELETE_KEYS = 100
-"""A transaction may delete this many keys however full the disk is."""
+"""A transaction that deletes this many keys is never refused for its size."""
 DELETE_ROOM_FACTOR = 4
 """A tombstone is logged and folded, and so is its collection, before its room comes back."""
 
@@ -232,17 +240,32 @@ class Store(Access):
         """Refuse a transaction whose tombstones would leave `maintain` no room to collect them."""
         if (available := self._space.available_bytes()) >= PLENTY_BYTES:
             return
-        sizes = [
-            3 * len(key) + len(row)  # the history and the index of tombstones repeat the key
+        tombstones = {
+            key.removeprefix(CURRENT): row
             for key, row in writes.items()
             if row and key.startswith(CURRENT) and not folding.is_value(key, row)
-        ]
+        }
+        keeps_past = any(self.settings.retention_of(key).keep != "one" for key in tombstones)
+        if keeps_past and available < self._pruning_bytes():
+            raise StorageError(
+                f"{self.path}: the disk is full, and a delete frees nothing while retention keeps "
+                'the past version. Free some space, or open with retention="one", '
+                "reconfigure=True, which drops all past versions, and call `maintain`"
+            )
+        # The history and the index of tombstones repeat the key.
+        sizes = [3 * len(key) + len(row) for key, row in tombstones.items()]
         if len(sizes) > SMALL_DELETE_KEYS and DELETE_ROOM_FACTOR * sum(sizes) > available:
             raise StorageError(
                 f"{self.path}: the disk is too full to delete {len(sizes):,} keys at once, so "
                 f"nothing was written. Delete fewer keys at a time, such as {SMALL_DELETE_KEYS}, "
                 "and call `maintain`"
             )
+
+    def _pruning_bytes(self) -> int:
+        """Return the room that is kept for pruning past versions: about half of the reserve."""
+        used = used_bytes(".", self.log.folder) + used_bytes("../engine", self.log.folder)
+        size = min(used // 4, RESERVE_BYTES_MAX)
+        return (size - size % RESERVE_STEP_BYTES) // 2
 
     def _commit(self, view: View) -> None:
         """Commit `view`. Only deletes and bookkeeping may use the room that is kept back."""
@@ -343,7 +366,7 @@ class Store(Access):
                 view: View = records.table  # type: ignore[assignment]
                 if writes := view.writes:
                     self.check()
-                    if limits_deletes and len(writes) > SMALL_DELETE_KEYS:
+                    if limits_deletes and (self._is_full or len(writes) > SMALL_DELETE_KEYS):
                         self._require_room_to_delete(writes)
                     self._commit(view)
                     if b"msettings" in writes:
