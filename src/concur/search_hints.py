@@ -57,7 +57,7 @@ class RequestPath(msgspec.Struct, frozen=True):
     extra_syncs : int, default 0
         The disk syncs that it waits for, besides the one of a write (in a chain, one per replica).
     serial : bool, default False
-        For a "forwarded" read: a replica has one round under way at a time. One of the `rounds` is
+        For a "forwarded" read: a replica has one round in flight at a time. One of the `rounds` is
         the wait for the previous one, which a light load seldom has.
     lower_bound : bool, default False
         For "leader" and "forwarded": no request is answered unless it has reached the leader, and

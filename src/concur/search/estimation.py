@@ -26,7 +26,7 @@ from concur.workloads import Workload
 NEAR_MS = 1.0
 """Below this latency, the servers' CPU time is a noticeable part of it."""
 DISK_BUSY = 0.25
-"""The share of the time spent on syncs from which many requests find one under way."""
+"""The share of the time spent on syncs from which many requests find one in flight."""
 
 
 def estimate(
