@@ -348,7 +348,7 @@ def test_an_encrypting_migration_names_the_plaintext_that_it_keeps(tmp_path, cap
 
 def test_a_missing_library_is_named(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "cryptography.exceptions", None)
-    with pytest.raises(BadInput, match="pip install cryptography"):
+    with pytest.raises(BadInput, match="install the package cryptography"):
         honu.open(tmp_path, **OWN)
 
 

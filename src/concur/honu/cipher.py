@@ -28,7 +28,7 @@ class Cipher:
             from cryptography.hazmat.primitives.hashes import SHA256
             from cryptography.hazmat.primitives.kdf.hkdf import HKDF
         except ImportError as error:
-            raise BadInput(f"encryption: {error}; run: pip install cryptography") from None
+            raise BadInput(f"encryption: {error}; install the package cryptography") from None
 
         def derive(purpose: bytes, size: int) -> bytes:
             return HKDF(SHA256(), size, b"honu", purpose).derive(key)
