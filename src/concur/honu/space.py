@@ -89,11 +89,15 @@ class Space:
         size = max(0, min(reserve, self.available_bytes() - margin))
         return size - size % RESERVE_STEP_BYTES
 
+    def pruning_bytes(self) -> int:
+        """Return the room that is kept for pruning past versions: half of the full reserve."""
+        reserve, _ = self._kept_back()
+        return (reserve - reserve % RESERVE_STEP_BYTES) // 2
+
     def _kept_back(self) -> tuple[int, int]:
         """Return the full size of the reserve, and the margin for writes between measurements."""
         size = used_bytes(".", self._folder) + used_bytes("../engine", self._folder)
-        margin = min(size // 2, MARGIN_BYTES)
-        return min(max(size // 4, margin // 2), RESERVE_BYTES_MAX), margin
+        return min(size // 4, RESERVE_BYTES_MAX), min(size // 2, MARGIN_BYTES)
 
     def reserve(self, size: int) -> None:
         """Resize the reserve, if the disk allows."""

@@ -20,15 +20,7 @@ from concur.honu.errors import Closed, StorageError
 from concur.honu.log import Log
 from concur.honu.pages import Pages
 from concur.honu.pages.layout import CURRENT
-from concur.honu.space import (
-    PLENTY_BYTES,
-    RESERVE_BYTES_MAX,
-    RESERVE_STEP_BYTES,
-    Space,
-    is_full,
-    measuring_interval_bytes,
-    used_bytes,
-)
+from concur.honu.space import PLENTY_BYTES, Space, is_full, measuring_interval_bytes
 from concur.honu.tail import Tail, View, released
 from concur.messages import decode
 from concur.parts.engine import Row, Table
@@ -246,7 +238,7 @@ class Store(Access):
             if row and key.startswith(CURRENT) and not folding.is_value(key, row)
         }
         keeps_past = any(self.settings.retention_of(key).keep != "one" for key in tombstones)
-        if keeps_past and available < self._pruning_bytes():
+        if keeps_past and available < self._space.pruning_bytes():
             raise StorageError(
                 f"{self.path}: the disk is full, and a delete frees nothing while retention keeps "
                 'the past version. Free some space, or open with retention="one", '
@@ -260,12 +252,6 @@ class Store(Access):
                 f"nothing was written. Delete fewer keys at a time, such as {SMALL_DELETE_KEYS}, "
                 "and call `maintain`"
             )
-
-    def _pruning_bytes(self) -> int:
-        """Return the room that is kept for pruning past versions: about half of the reserve."""
-        used = used_bytes(".", self.log.folder) + used_bytes("../engine", self.log.folder)
-        size = min(used // 4, RESERVE_BYTES_MAX)
-        return (size - size % RESERVE_STEP_BYTES) // 2
 
     def _commit(self, view: View) -> None:
         """Commit `view`. Only deletes and bookkeeping may use the room that is kept back."""
