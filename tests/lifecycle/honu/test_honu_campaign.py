@@ -102,6 +102,9 @@ REGRESSIONS = {
     "a part of a salvaged writer's batch does not stall a site that has all of it":
         "sqlite 3 7182 flip:842 flip:135 stop:896 stop:635 flip:390 atomic-batch:259 flip:850 "
         "flip-replicated:516 flip:549 churn:598 atomic-batch:850",
+    "a repaired site repairs a peer that then loses the same keys":
+        "sqlite+key 2 132 torn-write:671 flip-replicated:942 delete:607 add-process:702 fold:717 "
+        "flip:148 flip:186 add-process:186 set-clock:764",
 }  # fmt: skip
 
 

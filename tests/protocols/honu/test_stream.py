@@ -489,3 +489,30 @@ def test_a_skipped_delete_is_not_collected_before_the_repair_announces_it(monkey
     sites.meet("13")
     (change,) = sites.nodes["r1"].records.changes(head, 9)
     assert (change.key, change.version.tombstone) == (qualify("a"), True)
+
+
+def test_a_repaired_replica_repairs_its_donor():
+    sites = Sites()
+    sites.store("r1", "k")
+    sites.meet("12")
+    sites.lose("r1", "k")
+    sites.meet("12")
+    sites.lose("r2", "k")
+    sites.store("r2", "other")
+    sites.meet("12", times=6)
+    assert sites.get("r1", "k") == sites.get("r2", "k") == b"v"
+
+
+def test_a_repaired_replica_does_not_claim_a_skipped_write_that_its_author_has_lost():
+    sites = Sites()
+    sites.store("r1", "k", "other")
+    sites.meet("12", "13", "23")
+    sites.lose("r1", "k")
+    ticket = sites.store("r2", "k", value=b"new")
+    sites.store("r1", "other")  # so that r2 cannot repair at once
+    sites.meet("21", times=1)
+    sites.meet("13")
+    sites.lose("r2", "k")
+    sites.meet("12", times=6)
+    assert (sites.get("r1", "k"), sites.get("r2", "k")) == (b"v", None)
+    assert not sites.nodes["r1"].records.satisfies(ticket)

@@ -96,6 +96,17 @@ def due_audits(records: Records, peer: Summary) -> Audits:
     return due if set(due) - set(cursor.audited) else ()
 
 
+def due_rechecks(records: Records, peer: Summary) -> tuple[Range, ...]:
+    """Return the repaired ranges to compare with `peer` now.
+
+    A damaged peer may have lost the same range, and its repair waits for a complete pull. So the
+    comparison is put off, unless the pull would make `known` cover a write that this store skipped.
+    """
+    if peer.damaged and not lacks(records, peer, records.state.skipped):
+        return ()
+    return records.cursor(peer.settings.replica).recheck
+
+
 def plan(records: Records, peer: Summary) -> tuple[Mode, list[Span]]:
     """Return the spans after which this store will have seen all that `peer` has."""
     cursor = records.cursor(peer.settings.replica)
@@ -118,7 +129,8 @@ def plan(records: Records, peer: Summary) -> tuple[Mode, list[Span]]:
         return "compare", everything
     if must_audit or lacks(records, peer, peer.state.skipped):
         return "stream", [feed, *everything]
-    spans = [Span("coarse", *part) for each in cursor.recheck for part in intersect(shared, *each)]
+    recheck = due_rechecks(records, peer)
+    spans = [Span("coarse", *part) for each in recheck for part in intersect(shared, *each)]
     if not spans and (cursor.position, cursor.mark) == (peer.head, peer.mark):
         return "check", []
     return "stream", [feed, *spans]

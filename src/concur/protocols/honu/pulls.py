@@ -499,7 +499,8 @@ class Pulling(Transferring):
         """Move the cursor to the peer's head, and take over what the peer knew."""
         records, peer = self.records, transfer.peer
         scrubbed = transfer.scrub.start if transfer.scrub else cursor.scrubbed
-        self.move_cursor(transfer, peer.head, missed=None, recheck=(), scrubbed=scrubbed)
+        recheck = cursor.recheck if peer.damaged else ()  # see `plans.due_rechecks`
+        self.move_cursor(transfer, peer.head, missed=None, recheck=recheck, scrubbed=scrubbed)
         self.stalls = self.stalls.discard(peer.settings.replica)
         self.learn(address, peer)
         # A version from elsewhere may lose to a tombstone that only some replicas still hold.
