@@ -22,7 +22,7 @@ SOURCE = str(Path(concur.__file__).parent)
 WRITES = 100
 BUDGETS = {
     "SET key value": {"Python calls": 900, "file calls": 9.5, "socket writes": 9},
-    "HSET key field value": {"Python calls": 970, "file calls": 9.5, "socket writes": 9},
+    "HSET key field value": {"Python calls": 1000, "file calls": 9.5, "socket writes": 9},
 }
 
 

@@ -7,7 +7,7 @@ from redis.asyncio import Redis as RedisClient
 
 from concur.features import ANNOUNCED
 from concur.machines.batch import Batch
-from concur.machines.redis import Get, IncrBy, Redis
+from concur.machines.redis import Get, IncrBy, Redis, SetWith
 from concur.protocols.craq import CRAQ
 from concur.protocols.epaxos import EPaxos
 from concur.protocols.raft import Raft
@@ -57,6 +57,26 @@ def test_no_way_in_sees_an_overdue_key(tmp_path, jump, protocol):
                     assert await redis.get("k") == b"41"
                     jump()
                     assert await ask() == expected
+
+    asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
+
+
+@pytest.mark.parametrize("protocol", [Raft(), EPaxos(), CRAQ()], ids=lambda each: each.name)
+def test_scripts_and_python_clients_that_write_just_after_a_deadline(tmp_path, jump, protocol):
+    async def main():
+        async with (
+            nodes(tmp_path, protocol, 1, "redis") as cluster,
+            await AsyncClient.connect(tmp_path / "cluster") as client,
+            RedisClient.from_url(f"redis://{cluster.servers['r1'].config.listen.redis}") as redis,
+        ):
+            for increment in [
+                lambda: client.propose(IncrBy(b"k", 1)),
+                lambda: redis.eval("return redis.call('incr', KEYS[1])", 1, "k"),
+            ] * 3:
+                await client.propose(SetWith(b"k", b"41", ttl_ms=10))
+                await asyncio.sleep(0.1)  # less than `SLACK_MS`
+                assert await increment() == 1
+                assert await redis.ttl("k") == -1
 
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
 

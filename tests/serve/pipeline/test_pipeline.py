@@ -149,3 +149,43 @@ def test_a_batch_is_decoded_once_on_its_way_to_the_client_node():
     assert decode.call_count == 1
     assert driver.execute() == recalled == (m.LiftLimits(), m.Tick(1_000_000), INCR)
     assert driver.answers == [1]
+
+
+def checked_just_now(protocol=None):
+    driver = with_preamble(protocol)
+    driver.add(SET, EXPIRE, timed=True)
+    driver.run()
+    return driver
+
+
+@pytest.mark.parametrize("protocol", [None, EPaxos()])
+@pytest.mark.parametrize(
+    "command", [SET, GET, m.InDatabase(1, encode(SET)), m.Exec((encode(GET),))], ids=repr
+)
+def test_reads_and_plain_sets_need_no_time_after_a_recent_check(protocol, command):
+    driver = checked_just_now(protocol)
+    driver.add(command)
+    assert driver.run() == [(command,)]
+
+
+def test_a_write_carries_the_time_without_a_conflict_that_it_did_not_have():
+    driver, many = checked_just_now(EPaxos()), m.MGet((b"a", b"b"))
+    large = m.Append(b"n", bytes(3 << 20))
+    for commands, ahead in [
+        ((INCR, SET, GET, many), m.DeleteOverdue(1_000_000, b"n")),
+        ((large,), m.DeleteOverdue(1_000_000, b"n")),
+        ((m.Delete((b"a", b"b")),), m.Tick(1_000_000)),
+    ]:
+        driver.submitter.submit([*map(encode, commands)], False, lambda results: None)
+        assert driver.run() == [(ahead, *commands)]
+
+
+def test_refused_writes_add_at_most_one_tick_per_interval_to_the_log():
+    driver = with_preamble()
+    driver.report(disk=0)
+    sent = []
+    for _ in range(3):
+        driver.add(INCR, INCR)
+        sent += driver.run()
+    assert sent == [(m.Tick(1_000_000),)]
+    assert driver.answers == [MachineError("Full", "the disk of r1 is full")] * 6

@@ -100,6 +100,9 @@ class Preamble(typing.Protocol):
     def before(self, commands: tuple[Any, ...], size: int, timed: bool) -> list[Any]:
         """Return what precedes `commands`, which have `size` bytes, and if `timed` set a TTL."""
 
+    def is_due(self) -> bool:
+        """Return whether a preamble is worth sending although all later commands are refused."""
+
     def confirm(self, preamble: tuple[Any, ...], results: list[bytes]) -> bool:
         """Return whether the results stand. If not, the batch is repeated as a timed one."""
 
@@ -124,6 +127,17 @@ class Submission(msgspec.Struct):
     def accepted(self, items: Any) -> Any:
         """Return `items`, which are `bodies` or `commands`, without the refused ones."""
         return [x for at, x in enumerate(items) if at not in self.errors] if self.errors else items
+
+    def is_only_preamble(self) -> bool:
+        """Return whether there is a preamble, and all commands behind it are refused."""
+        behind = range(self.ahead, len(self.commands))
+        return self.ahead > 0 and all(at in self.errors for at in behind)
+
+    def drop_preamble(self) -> None:
+        """Remove the first `ahead` commands."""
+        ahead, self.ahead = self.ahead, 0
+        self.bodies, self.commands = self.bodies[ahead:], self.commands[ahead:]
+        self.errors = {at - ahead: error for at, error in self.errors.items() if at >= ahead}
 
 
 class Submitter:
@@ -213,6 +227,8 @@ class Submitter:
 
     def _send(self, batch: Submission) -> None:
         mark = self._pass_gate(self.gate, batch) if self.gate else None
+        if batch.errors and batch.is_only_preamble() and not self._is_preamble_due():
+            batch.drop_preamble()  # clients that retry would fill the log with ticks
         bodies = batch.accepted(batch.bodies)
         if not bodies:  # callers expect the results in a later turn of the loop
             self._soon(partial(self._finish, batch, 0, []))
@@ -223,6 +239,9 @@ class Submitter:
             if mark or batch.errors or not body:
                 body = self._machine.assemble(bodies, tuple(batch.accepted(batch.commands)), mark)
             self._invoke(body, lambda outcome: self._finish(batch, len(bodies), split(outcome)))
+
+    def _is_preamble_due(self) -> bool:
+        return self.preamble is not None and self.preamble.is_due()
 
     def _pass_gate(self, gate: Gate, batch: Submission) -> int | None:
         """Refuse what a node could not execute. Return the level to mark the rest with, if any."""
