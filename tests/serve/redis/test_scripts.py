@@ -12,7 +12,7 @@ import redis.asyncio
 
 from concur.effects import Indefinite
 from concur.machines import redis as m
-from concur.serve.redis import MACHINE, Limits, lua, scripts
+from concur.serve.redis import MACHINE, Limits, attempts, lua, scripts
 from concur.serve.redis.connection import RespConnection
 from tests.serve.redis.gateways import Rig, request
 from tests.serve.redis.scripts import evaluating, replies, with_client
@@ -359,14 +359,14 @@ def test_eval_does_not_fill_the_script_cache_without_end(monkeypatch: pytest.Mon
         assert await client.evalsha(await client.script_load(INCREMENT), 1, "n") == 1
         assert (await client.info("memory"))["number_of_cached_scripts"] == 3
 
-    monkeypatch.setattr(scripts, "CACHED_MAX", 2)
+    monkeypatch.setattr(attempts, "CACHED_MAX", 2)
     with_client(use)
 
 
 def test_finished_scripts_leave_nothing_for_the_garbage_collector() -> None:
     def count() -> list[int]:
         kinds = list(map(type, gc.get_objects()))
-        return [kinds.count(RespConnection), kinds.count(scripts.Attempt)]
+        return [kinds.count(RespConnection), kinds.count(attempts.Attempt)]
 
     async def use(client: Any) -> None:
         await client.eval("return 1", 0)

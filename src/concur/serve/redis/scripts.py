@@ -12,59 +12,45 @@ A gateway has one reservation at a time, which ends with the job that it is for.
 
 The replica of a spare gets no log. Its runner continues from the results of earlier rounds instead.
 
-A long transaction is a job too, because preparing it and its reply takes several slices. Without
-scripts it needs no evaluation.
-
-When the store is full, a script's first write decides, as in Redis: if it adds data it fails, and
-otherwise the script runs to its end. A full disk or memory also refuses, as a whole, a script that
-would leave the store larger. While growth is slowed down, a script that turns out to add data
-leaves its round to wait, so that scripts which renew or release a lock pass it.
+While growth is slowed down, a script that turns out to add data leaves its round to wait, so that
+scripts which renew or release a lock pass it.
 """
 
 import asyncio
-import re
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from copy import copy
 from functools import partial
-from itertools import chain, islice
-from typing import TYPE_CHECKING, Any, TypeVar
+from itertools import islice
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from concur._internal.steps import SLICE_S, Steps, pages
-from concur._internal.steps import advance as next_step
+from concur._internal.steps import Steps, pages
 from concur.errors import BadInput
 from concur.machines import MachineError, Redis, Refused
 from concur.machines.base import Full
 from concur.machines.redis import commands as m
 from concur.machines.redis import transactions
-from concur.machines.redis.keyspace import Keyspace, advance, database, key_counts, value_at
-from concur.machines.redis.quota import used_bytes
-from concur.machines.redis.transactions import MOVABLE, Budget, is_read_only, member, pack
+from concur.machines.redis.keyspace import Keyspace, advance
+from concur.machines.redis.transactions import is_read_only, pack
 from concur.machines.redis.unlimited import Exemption
 from concur.messages import encode
 from concur.serve.pipeline import reservations
 from concur.serve.pipeline.reservations import RENEW_S, Reservation, Reservations, update_command
-from concur.serve.redis import parse
-from concur.serve.redis.commands import CommandSpec, in_database
-from concur.serve.redis.exemptions import unexempted_scan, with_advice
-from concur.serve.redis.local import TABLE, publish_command
-from concur.serve.redis.long_replies import render, render_parts
-from concur.serve.redis.lua import Interpreter, ScriptAborted
-from concur.serve.redis.parse import CommandError, printable
+from concur.serve.redis.attempts import KEYS_MAX, Attempt
+from concur.serve.redis.jobs import Job as Job
+from concur.serve.redis.jobs import answer, in_slices, long_exec, may_grow
+from concur.serve.redis.jobs import needs_job as needs_job
+from concur.serve.redis.lua import Interpreter
 from concur.serve.redis.replies import OOM, error_reply
-from concur.serve.redis.resp import NIL_ARRAY, OK, array, bulk, error, integer
-from concur.serve.redis.transactions import Part, Script, Transaction, aborted_if_full
-from concur.serve.redis.translation import Clock
+from concur.serve.redis.resp import error
+from concur.serve.redis.transactions import Script, aborted_if_full
 from concur.serve.system.environment import env
 
 if TYPE_CHECKING:
     from concur.serve.redis.connection import RespConnection
     from concur.serve.redis.gateway import Gateway
-
-T = TypeVar("T")
 
 ROUND_S, ROUND_BYTES, ROUND_BUDGET = 0.1, 1 << 20, 0.05
 """A round takes no more scripts after this time, size, or fraction of a transaction's limits.
@@ -84,11 +70,6 @@ it may count the keys or choose others each time.
 
 COSTLY_S, COSTLY_LOSSES = 1.0, 4
 """Any failure of so long an evaluation counts as so many losses, since it may outlast its claim."""
-
-RENEWING_CALLS = 256
-"""A script's limits on instructions and time start again after so many calls that each leave the
-store smaller than it has been during the job. No loop can do that forever.
-"""
 
 WAIT_S_MAX = 60.0
 """Further time after which a script fails even if it only waits. The claim of a dead gateway does
@@ -114,304 +95,13 @@ REPEATS_MAX = 3
 than a failed commit returns.
 """
 
-CALLS_MAX, KEYS_MAX = 8_200, 12_500
-"""Commands that a script may call, and keys, fields and elements that they may name, in a cluster
-that takes no long transactions.
-
-Replicas run them in one step, and the largest scripts delay heartbeats. Lower limits would stop
-a queue with a backlog for good. BullMQ promotes 1,000 delayed jobs at once, with up to five
-commands and eleven keys each, and dramatiq fetches nearly 4,000, with two commands and three keys
-each. A `Commit` has room for 20,000 keys.
-"""
-
-READS_CHECKED_MAX = 64
-"""Reads of an aborted script that are still checked: it may have looped over stale data."""
-
-CACHED_MAX = 10_000
-"""Cached scripts from which only SCRIPT LOAD adds more. A client that formats values into its
-scripts would otherwise grow the replicated state with each EVAL.
-"""
-
-_CALL_BYTES = 48  # what a call adds to a commit besides its command
 _MACHINE = Redis()
-_OOM_FLAGS = re.compile(rb"allow-oom|no-writes")
-_SHEBANG = re.compile(rb"#!lua(?: +flags=([a-z,-]*))? *(?=\r?\n)")
-
-
-class Job:
-    """One script, or with `multi` a transaction that is long or contains scripts."""
-
-    __slots__ = (
-        "blocked", "connection", "deadline", "log_full", "losses", "multi", "repeats",
-        "transaction", "waits", "wanted",
-    )  # fmt: skip
-
-    def __init__(self, connection: "RespConnection", transaction: Transaction, multi: bool) -> None:
-        self.connection, self.transaction, self.multi = connection, transaction, multi
-        self.deadline: float | None = None  # set by its first conflict
-        self.losses = self.waits = 0  # races lost, and reservations waited for
-        self.wanted: set[int] = set()  # checksums of the keys of its failed attempts
-        self.log_full: str | None = None  # once it has waited for the log: the refusal, or ""
-        self.blocked: Attempt | None = None  # sent again as it is until this gateway's turn comes
-        self.repeats = 0  # on a spare: failures in a row that the returned values do not explain
-
-    @classmethod
-    def of_command(cls, connection: "RespConnection", body: bytes, reply: Part) -> "Job":
-        """Return the job that runs one command as a long transaction."""
-        t = Transaction()
-        t.bodies, t.parts, t.size = [body], [reply], len(body)
-        return cls(connection, t, False)
-
-
-def needs_job(gateway: "Gateway", body: bytes) -> bool:
-    """Return whether a command has so many arguments that only a long transaction can hold it."""
-    return gateway.takes_long() and member(_MACHINE, body)[1] is None
-
-
-class Attempt:
-    """One evaluation of a job: the state that it produces, and the calls that lead there."""
-
-    def __init__(self, job: Job, state: Keyspace, full: str = "") -> None:
-        self._full = full  # why growth is refused, or ""
-        self._denial = ""  # the same for the running script, until its first write
-        self.job, self.before, self.state = job, state, state
-        self.calls: list[m.Call] = []
-        self.parts: list[Part] = []
-        self._may_be_long = job.connection.gateway.takes_long()
-        self.budget = Budget(_MACHINE, keys_max=KEYS_MAX)
-        self.exemption = Exemption()
-        self._least_bytes, self._shrinks = used_bytes(state), 0
-        self.size = sum(len(body) + _CALL_BYTES for body, _ in job.transaction.guards)
-        self.slow = self.costly = self.waited = False
-        self._db = 0
-        self._deadlines: set[int] = set()  # the expiry times of the TTLs that its commands set
-        self._cost = 0  # of the calls of scripts, in units of a plain command
-
-    async def evaluate(self, lua: Interpreter) -> None:
-        """Evaluate all parts of the job. Raises Refused if they exceed a transaction's limits."""
-        if self._full != "" and await self._finish(_may_grow(self.job.transaction.bodies)):
-            raise Full(self._full)
-        bodies = iter(self.job.transaction.bodies)
-        for part in self.job.transaction.parts:
-            if isinstance(part, Script):
-                self.parts.append(await self._run(lua, part))
-                continue
-            self.parts.append(part)
-            if callable(part):  # its reply comes from the commit, so it cannot conflict
-                await self._finish(self._call(next(bodies), checked=False))
-                await asyncio.sleep(0)
-        room = self.job.connection.gateway.room
-        growth = 0 if room.is_ample else _data_bytes(self.state) - _data_bytes(self.before)
-        if growth > 0 and (why := room.refusal(growth)):
-            raise Full(why)
-        if growth > 0 and room.credit is not None:
-            room.credit -= growth
-
-    async def fails_with(self, fresh: Sequence[bytes]) -> bool:
-        """Return whether the values `fresh` change the result of a call, as a retry needs."""
-        try:
-            state = transactions.refresh(self.before, fresh)
-            steps = transactions.run_calls(
-                _MACHINE, state, self.calls, Budget(_MACHINE, 2, m.LONG_KEYS_MAX)
-            )
-            return (await self._finish(steps))[1] is None
-        except Refused:
-            return True
-
-    async def _run(self, lua: Interpreter, script: Script) -> bytes:
-        cache = database(self.state, m.SCRIPTS)
-        cached, source = value_at(cache, script.sha), script.source
-        if source is None:
-            # The SHA-1 determines the source, which would count toward the bytes of the results.
-            await self._finish(self._call(in_database(m.SCRIPTS, m.Exists((script.sha,)))))
-            if not isinstance(cached, bytes):
-                return error("NOSCRIPT No matching script. Please use EVAL.")
-            source = cached
-        shebang = _SHEBANG.match(source)
-        if not shebang and source.startswith(b"#!"):
-            return error(f"ERR {_shebang_problem(source)}")
-        read_only = script.read_only or bool(shebang and b"no-writes" in (shebang[1] or b""))
-        self._denial = "" if shebang else self._full
-        if self._full and shebang and not (script.load or _OOM_FLAGS.search(shebang[0])):
-            return error(OOM + self._full)
-        code = source[shebang.end() :] if shebang else source
-        state, count, budget, size = self.state, len(self.calls), copy(self.budget), self.size
-        self._db, cost = script.db, self._cost
-        try:
-            compiled, reply = await lua.run(
-                script, code, self.job.connection.protocol, partial(self._answer, read_only)
-            )
-        except (ScriptAborted, Refused) as exc:
-            calls, self.calls = self.calls[count:][:READS_CHECKED_MAX], self.calls[:count]
-            self.state, self.budget, self.size, self._cost = state, budget, size, cost
-            for body, _ in calls:
-                if lua.killed or not is_read_only(_MACHINE, [body]):  # a killed one must not retry
-                    break
-                await self._finish(self._call(body))
-            why = str(exc)
-            if why.endswith("in a transaction"):
-                why += " or script"
-                if " keys " in why:
-                    why += "; each hash field or list element counts as a key"
-            why += self.job.connection.gateway.scripts.advice() if type(exc) is Refused else ""
-            return error(f"ERR the script was stopped and wrote nothing: {why}")
-        room = script.load or key_counts(cache)[0] < CACHED_MAX
-        if compiled and script.source is not None and room:
-            sha = script.sha
-            keep = m.Set(sha, source) if cached is None else m.Exists((sha,))
-            await self._finish(self._call(in_database(m.SCRIPTS, keep)))
-        return bulk(script.sha) if compiled and script.load else reply
-
-    def _finish(self, steps: Steps[T]) -> Awaitable[T]:
-        return _in_slices(self.exemption.run(steps) if self._may_be_long else steps)
-
-    async def _answer(self, read_only: bool, args: list[bytes]) -> tuple[bytes, bool]:
-        """Return the reply to a `redis.call`, and whether the script's limits start again."""
-        before = self.state
-        reply = await self._finish(self._command(read_only, args))
-        if self.state is before or (size := used_bytes(self.state)) >= self._least_bytes:
-            return reply, False
-        self._least_bytes, self._shrinks = size, self._shrinks + 1
-        return reply, not self._shrinks % RENEWING_CALLS
-
-    def _call(self, body: bytes, checked: bool = True, time_left: bool = False) -> Steps[bytes]:
-        """Run and record a command. With `time_left`, the script sees an expiry time as a TTL."""
-        self.size += len(body) + _CALL_BYTES
-        limits = self.job.connection.gateway.limits
-        most = (
-            limits.transaction_bytes_max if self._may_be_long else limits.request.request_bytes_max
-        )
-        if self.size > most:
-            raise Refused(f"more than {most} bytes of commands in a transaction")
-        self.state, result = yield from self.budget.run(self.state, body)
-        command, expected = member(_MACHINE, body)[1], transactions.digest(result)
-        if (ttl_ms := getattr(command, "ttl_ms", None)) is not None:
-            self._deadlines.add(self.state.now_ms + ttl_ms)
-        elif type(command) is m.ExpireTime:
-            at_ms = _MACHINE.decode_result(result)
-            if at_ms > 0 and (time_left or at_ms in self._deadlines):
-                expected = MOVABLE + result
-        self.calls.append((body, expected if checked else b""))
-        return result
-
-    def _command(self, read_only: bool, args: list[bytes]) -> Steps[bytes]:
-        """Return the RESP2 reply to a `redis.call`."""
-        self._cost += 1
-        if self._cost > (most := m.LONG_COMMANDS_MAX if self._may_be_long else CALLS_MAX):
-            raise Refused(f"it called more than {most} commands")
-        conn, entry = self.job.connection, TABLE.get(args[0].upper())
-        try:
-            if entry is None:
-                conn.gateway.counters["unknown_commands"] += 1
-                name = printable(args[0])
-                raise CommandError(f"ERR Unknown Redis command '{name}' called from script")
-            if len(args) != entry.arity and (entry.arity > 0 or len(args) < -entry.arity):
-                raise CommandError("ERR Wrong number of args calling Redis command from script")
-            if read_only and (entry.name == "publish" or getattr(entry, "writes", False)):
-                raise CommandError("ERR Write commands are not allowed from read-only scripts.")
-            if isinstance(entry, CommandSpec):
-                entry.check_key_lengths(args)
-                command, shape = entry.translate(args, _stopped_clock(self.state.now_ms))
-                if self._denial and entry.writes:
-                    if _MACHINE.may_grow(command):
-                        raise CommandError(OOM + self._denial)
-                    self._denial = ""
-                if conn.gateway.scripts.may_roll_back():
-                    command = unexempted_scan(database(self.state, self._db), command)
-                body = in_database(self._db, command)
-                result = yield from self._call(body, time_left=entry.name in ("ttl", "pttl"))
-                self._cost += _extra_cost(command, result)
-                if not self._may_be_long:
-                    result = with_advice(conn.gateway.scripts.advice(), result)
-                return (yield from render(shape[0], result))
-            if entry.name == "publish":
-                yield from self._call(publish_command(args))
-                return integer(conn.gateway.pubsub.receivers(args[1]))
-            if entry.name == "select":
-                self._db = parse.database(args[1])
-                return OK
-            if entry.name in ("ping", "echo", "time"):
-                return entry.handle(conn, args)
-            raise CommandError("ERR This Redis command is not allowed from script")
-        except CommandError as exc:
-            return error(str(exc))
-
-
-async def _in_slices(steps: Steps[T]) -> T:
-    """Return the result of `steps`, and let the event loop run after each slice of them."""
-    until_s = env.monotonic() + SLICE_S
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            result: T = end.value
-            return result
-        if env.monotonic() > until_s:
-            await asyncio.sleep(0)
-            until_s = env.monotonic() + SLICE_S
-
-
-def _may_grow(bodies: list[bytes]) -> Steps[bool]:
-    for body in bodies:
-        number, command = member(_MACHINE, body)
-        if number != m.SCRIPTS and _MACHINE.may_grow(command):
-            return True
-        yield
-    return False
 
 
 def _decoded(bodies: Iterable[bytes]) -> Iterator[Any]:
     for body in bodies:
         with suppress(BadInput):
             yield _MACHINE.recall(body)
-
-
-def _long_exec(transaction: Transaction) -> Steps[m.LongExec]:
-    packed = yield from pack(chain(transaction.guards, ((b, b"") for b in transaction.bodies)))
-    return m.LongExec(packed, (yield from Exemption().run(_may_grow(transaction.bodies))))
-
-
-def _answer(job: Job, parts: list[Part], results: Sequence[bytes] | None) -> Steps[None]:
-    """Reply to a job that has been committed, or without `results` has failed its watches."""
-    if results is None:
-        job.connection.finish_job(NIL_ARRAY[job.connection.protocol])
-        return
-    steps = render_parts(parts, results)
-    while (replies := next_step(steps)) is None:
-        yield
-        if job.connection.job is not job:  # the client has disconnected
-            return
-    job.connection.finish_job(array(replies) if job.multi else replies[0])
-
-
-def _data_bytes(state: Keyspace) -> int:
-    """Return the size without the script cache, which a script that deletes needs too."""
-    return used_bytes(state) - database(state, m.SCRIPTS).values.size
-
-
-def _shebang_problem(source: bytes) -> str:
-    """Say why the first line of `source` does not match `_SHEBANG`."""
-    engine, *options = source[:256].partition(b"\n")[0].decode(errors="replace").split()
-    if engine != "#!lua":
-        return f"Unexpected engine in script shebang: {engine}"
-    for option in options:
-        if not option.startswith("flags="):
-            return f"Unknown lua shebang option: {option}"
-        for flag in re.findall(r"[^,]*[^a-z,-][^,]*", option.removeprefix("flags=")):
-            return f"Unexpected flag in script shebang: {flag}"
-    return "Invalid script shebang"
-
-
-def _stopped_clock(now_ms: int) -> Clock:
-    """Return a clock that refers to no state, because `replies.time_left` caches its clocks."""
-    return lambda: now_ms
-
-
-def _extra_cost(command: Any, result: bytes) -> int:
-    """Return for how many further plain commands a slow one counts."""
-    if type(command) is m.Append and type(length := _MACHINE.decode_result(result)) is int:
-        return length >> 16  # it copies the whole value
-    return 3 if type(command) in (m.IncrByFloat, m.HashIncrByFloat) else 0
 
 
 class ScriptRunner:
@@ -598,7 +288,7 @@ class ScriptRunner:
             if Script not in map(type, job.transaction.parts):
                 if attempts:  # it would make them stale
                     self._waiting.appendleft(job)
-                elif job.waits or not await _in_slices(self._yields(job, job.transaction.bodies)):
+                elif job.waits or not await in_slices(self._yields(job, job.transaction.bodies)):
                     await self._run_long(job)
                 break
             if attempt is None:
@@ -610,7 +300,7 @@ class ScriptRunner:
                     job.connection.finish_job(aborted_if_full(reply) if job.multi else reply)
                     continue
                 bodies = [body for body, _ in attempt.calls] if self._reserved.live() else ()
-                if await _in_slices(self._yields(job, bodies)):
+                if await in_slices(self._yields(job, bodies)):
                     _note_keys(attempt)
                     continue
                 if await self._must_wait(attempt):
@@ -629,7 +319,7 @@ class ScriptRunner:
     async def _must_wait(self, attempt: Attempt) -> bool:
         if attempt.job.log_full is not None or not self._gateway.room.throttle.is_active:
             return False
-        return await _in_slices(Exemption().run(_may_grow([body for body, _ in attempt.calls])))
+        return await in_slices(Exemption().run(may_grow([body for body, _ in attempt.calls])))
 
     def _resume(self, job: Job, log_full: str) -> None:
         job.log_full = log_full
@@ -638,14 +328,14 @@ class ScriptRunner:
 
     async def _run_long(self, job: Job) -> None:
         t = job.transaction
-        command, room = await _in_slices(_long_exec(t)), self._gateway.room
+        command, room = await in_slices(long_exec(t)), self._gateway.room
         # The submitter sees only the compressed size.
         full = room.refusal(t.size) if command.grows and not room.is_ample else ""
         result: Any = error(OOM + full) if full else await self._execute(command, True)
         if type(result) is bytes:
             job.connection.finish_job(aborted_if_full(result) if job.multi else result)
         else:
-            await _in_slices(_answer(job, t.parts, result))
+            await in_slices(answer(job, t.parts, result))
 
     async def _execute(self, command: Any, writes: bool) -> Any:
         """Return the result of a transaction or commit, or the bytes of an error reply."""
@@ -671,7 +361,7 @@ class ScriptRunner:
         )
         claim_s = min(max(CLAIM_ROUNDS * self._round_s, CLAIM_S_MIN), CLAIM_S_MAX) if writes else 0
         calls: Any = [
-            (a.job.transaction.guards, await _in_slices(pack(a.calls)) if is_long else a.calls)
+            (a.job.transaction.guards, await in_slices(pack(a.calls)) if is_long else a.calls)
             for a in attempts
         ]
         kind = m.LongCommit if is_long else m.Commit
@@ -714,7 +404,7 @@ async def _settle(attempt: Attempt, outcome: Any) -> bool:
     """Answer the job of `attempt`, or return True if it has to be retried."""
     job = attempt.job
     if type(outcome) is not bool:
-        await _in_slices(_answer(job, attempt.parts, outcome))
+        await in_slices(answer(job, attempt.parts, outcome))
         return False
     if outcome is False and job.repeats >= REPEATS_MAX:
         reply = error(

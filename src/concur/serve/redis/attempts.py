@@ -1,0 +1,267 @@
+"""Evaluate a job on a state of the Redis machine, and record the calls for its `Commit`.
+
+When the store is full, a script's first write decides, as in Redis: if it adds data it fails, and
+otherwise the script runs to its end. A full disk or memory also refuses, as a whole, a script that
+would leave the store larger.
+"""
+
+import asyncio
+import re
+from collections.abc import Awaitable, Sequence
+from copy import copy
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from concur._internal.steps import Steps
+from concur.machines import Redis, Refused
+from concur.machines.base import Full
+from concur.machines.redis import commands as m
+from concur.machines.redis import transactions
+from concur.machines.redis.keyspace import Keyspace, database, key_counts, value_at
+from concur.machines.redis.quota import used_bytes
+from concur.machines.redis.transactions import MOVABLE, Budget, is_read_only, member
+from concur.machines.redis.unlimited import Exemption
+from concur.serve.redis import parse
+from concur.serve.redis.commands import CommandSpec, in_database
+from concur.serve.redis.exemptions import unexempted_scan, with_advice
+from concur.serve.redis.jobs import Job, in_slices, may_grow
+from concur.serve.redis.local import TABLE, publish_command
+from concur.serve.redis.long_replies import render
+from concur.serve.redis.lua import Interpreter, ScriptAborted
+from concur.serve.redis.parse import CommandError, printable
+from concur.serve.redis.replies import OOM
+from concur.serve.redis.resp import OK, bulk, error, integer
+from concur.serve.redis.transactions import Part, Script
+from concur.serve.redis.translation import Clock
+
+if TYPE_CHECKING:
+    pass
+
+T = TypeVar("T")
+
+RENEWING_CALLS = 256
+"""A script's limits on instructions and time start again after so many calls that each leave the
+store smaller than it has been during the job. No loop can do that forever.
+"""
+
+CALLS_MAX, KEYS_MAX = 8_200, 12_500
+"""Commands that a script may call, and keys, fields and elements that they may name, in a cluster
+that takes no long transactions.
+
+Replicas run them in one step, and the largest scripts delay heartbeats. Lower limits would stop
+a queue with a backlog for good. BullMQ promotes 1,000 delayed jobs at once, with up to five
+commands and eleven keys each, and dramatiq fetches nearly 4,000, with two commands and three keys
+each. A `Commit` has room for 20,000 keys.
+"""
+
+READS_CHECKED_MAX = 64
+"""Reads of an aborted script that are still checked: it may have looped over stale data."""
+
+CACHED_MAX = 10_000
+"""Cached scripts from which only SCRIPT LOAD adds more. A client that formats values into its
+scripts would otherwise grow the replicated state with each EVAL.
+"""
+
+_CALL_BYTES = 48  # what a call adds to a commit besides its command
+_MACHINE = Redis()
+_OOM_FLAGS = re.compile(rb"allow-oom|no-writes")
+_SHEBANG = re.compile(rb"#!lua(?: +flags=([a-z,-]*))? *(?=\r?\n)")
+
+
+class Attempt:
+    """One evaluation of a job: the state that it produces, and the calls that lead there."""
+
+    def __init__(self, job: Job, state: Keyspace, full: str = "") -> None:
+        self._full = full  # why growth is refused, or ""
+        self._denial = ""  # the same for the running script, until its first write
+        self.job, self.before, self.state = job, state, state
+        self.calls: list[m.Call] = []
+        self.parts: list[Part] = []
+        self._may_be_long = job.connection.gateway.takes_long()
+        self.budget = Budget(_MACHINE, keys_max=KEYS_MAX)
+        self.exemption = Exemption()
+        self._least_bytes, self._shrinks = used_bytes(state), 0
+        self.size = sum(len(body) + _CALL_BYTES for body, _ in job.transaction.guards)
+        self.slow = self.costly = self.waited = False
+        self._db = 0
+        self._deadlines: set[int] = set()  # the expiry times of the TTLs that its commands set
+        self._cost = 0  # of the calls of scripts, in units of a plain command
+
+    async def evaluate(self, lua: Interpreter) -> None:
+        """Evaluate all parts of the job. Raises Refused if they exceed a transaction's limits."""
+        if self._full != "" and await self._finish(may_grow(self.job.transaction.bodies)):
+            raise Full(self._full)
+        bodies = iter(self.job.transaction.bodies)
+        for part in self.job.transaction.parts:
+            if isinstance(part, Script):
+                self.parts.append(await self._run(lua, part))
+                continue
+            self.parts.append(part)
+            if callable(part):  # its reply comes from the commit, so it cannot conflict
+                await self._finish(self._call(next(bodies), checked=False))
+                await asyncio.sleep(0)
+        room = self.job.connection.gateway.room
+        growth = 0 if room.is_ample else _data_bytes(self.state) - _data_bytes(self.before)
+        if growth > 0 and (why := room.refusal(growth)):
+            raise Full(why)
+        if growth > 0 and room.credit is not None:
+            room.credit -= growth
+
+    async def fails_with(self, fresh: Sequence[bytes]) -> bool:
+        """Return whether the values `fresh` change the result of a call, as a retry needs."""
+        try:
+            state = transactions.refresh(self.before, fresh)
+            steps = transactions.run_calls(
+                _MACHINE, state, self.calls, Budget(_MACHINE, 2, m.LONG_KEYS_MAX)
+            )
+            return (await self._finish(steps))[1] is None
+        except Refused:
+            return True
+
+    async def _run(self, lua: Interpreter, script: Script) -> bytes:
+        cache = database(self.state, m.SCRIPTS)
+        cached, source = value_at(cache, script.sha), script.source
+        if source is None:
+            # The SHA-1 determines the source, which would count toward the bytes of the results.
+            await self._finish(self._call(in_database(m.SCRIPTS, m.Exists((script.sha,)))))
+            if not isinstance(cached, bytes):
+                return error("NOSCRIPT No matching script. Please use EVAL.")
+            source = cached
+        shebang = _SHEBANG.match(source)
+        if not shebang and source.startswith(b"#!"):
+            return error(f"ERR {_shebang_problem(source)}")
+        read_only = script.read_only or bool(shebang and b"no-writes" in (shebang[1] or b""))
+        self._denial = "" if shebang else self._full
+        if self._full and shebang and not (script.load or _OOM_FLAGS.search(shebang[0])):
+            return error(OOM + self._full)
+        code = source[shebang.end() :] if shebang else source
+        state, count, budget, size = self.state, len(self.calls), copy(self.budget), self.size
+        self._db, cost = script.db, self._cost
+        try:
+            compiled, reply = await lua.run(
+                script, code, self.job.connection.protocol, partial(self._answer, read_only)
+            )
+        except (ScriptAborted, Refused) as exc:
+            calls, self.calls = self.calls[count:][:READS_CHECKED_MAX], self.calls[:count]
+            self.state, self.budget, self.size, self._cost = state, budget, size, cost
+            for body, _ in calls:
+                if lua.killed or not is_read_only(_MACHINE, [body]):  # a killed one must not retry
+                    break
+                await self._finish(self._call(body))
+            why = str(exc)
+            if why.endswith("in a transaction"):
+                why += " or script"
+                if " keys " in why:
+                    why += "; each hash field or list element counts as a key"
+            why += self.job.connection.gateway.scripts.advice() if type(exc) is Refused else ""
+            return error(f"ERR the script was stopped and wrote nothing: {why}")
+        room = script.load or key_counts(cache)[0] < CACHED_MAX
+        if compiled and script.source is not None and room:
+            sha = script.sha
+            keep = m.Set(sha, source) if cached is None else m.Exists((sha,))
+            await self._finish(self._call(in_database(m.SCRIPTS, keep)))
+        return bulk(script.sha) if compiled and script.load else reply
+
+    def _finish(self, steps: Steps[T]) -> Awaitable[T]:
+        return in_slices(steps, self.exemption if self._may_be_long else None)
+
+    async def _answer(self, read_only: bool, args: list[bytes]) -> tuple[bytes, bool]:
+        """Return the reply to a `redis.call`, and whether the script's limits start again."""
+        before = self.state
+        reply = await self._finish(self._command(read_only, args))
+        if self.state is before or (size := used_bytes(self.state)) >= self._least_bytes:
+            return reply, False
+        self._least_bytes, self._shrinks = size, self._shrinks + 1
+        return reply, not self._shrinks % RENEWING_CALLS
+
+    def _call(self, body: bytes, checked: bool = True, time_left: bool = False) -> Steps[bytes]:
+        """Run and record a command. With `time_left`, the script sees an expiry time as a TTL."""
+        self.size += len(body) + _CALL_BYTES
+        limits = self.job.connection.gateway.limits
+        most = (
+            limits.transaction_bytes_max if self._may_be_long else limits.request.request_bytes_max
+        )
+        if self.size > most:
+            raise Refused(f"more than {most} bytes of commands in a transaction")
+        self.state, result = yield from self.budget.run(self.state, body)
+        command, expected = member(_MACHINE, body)[1], transactions.digest(result)
+        if (ttl_ms := getattr(command, "ttl_ms", None)) is not None:
+            self._deadlines.add(self.state.now_ms + ttl_ms)
+        elif type(command) is m.ExpireTime:
+            at_ms = _MACHINE.decode_result(result)
+            if at_ms > 0 and (time_left or at_ms in self._deadlines):
+                expected = MOVABLE + result
+        self.calls.append((body, expected if checked else b""))
+        return result
+
+    def _command(self, read_only: bool, args: list[bytes]) -> Steps[bytes]:
+        """Return the RESP2 reply to a `redis.call`."""
+        self._cost += 1
+        if self._cost > (most := m.LONG_COMMANDS_MAX if self._may_be_long else CALLS_MAX):
+            raise Refused(f"it called more than {most} commands")
+        conn, entry = self.job.connection, TABLE.get(args[0].upper())
+        try:
+            if entry is None:
+                conn.gateway.counters["unknown_commands"] += 1
+                name = printable(args[0])
+                raise CommandError(f"ERR Unknown Redis command '{name}' called from script")
+            if len(args) != entry.arity and (entry.arity > 0 or len(args) < -entry.arity):
+                raise CommandError("ERR Wrong number of args calling Redis command from script")
+            if read_only and (entry.name == "publish" or getattr(entry, "writes", False)):
+                raise CommandError("ERR Write commands are not allowed from read-only scripts.")
+            if isinstance(entry, CommandSpec):
+                entry.check_key_lengths(args)
+                command, shape = entry.translate(args, _stopped_clock(self.state.now_ms))
+                if self._denial and entry.writes:
+                    if _MACHINE.may_grow(command):
+                        raise CommandError(OOM + self._denial)
+                    self._denial = ""
+                if conn.gateway.scripts.may_roll_back():
+                    command = unexempted_scan(database(self.state, self._db), command)
+                body = in_database(self._db, command)
+                result = yield from self._call(body, time_left=entry.name in ("ttl", "pttl"))
+                self._cost += _extra_cost(command, result)
+                if not self._may_be_long:
+                    result = with_advice(conn.gateway.scripts.advice(), result)
+                return (yield from render(shape[0], result))
+            if entry.name == "publish":
+                yield from self._call(publish_command(args))
+                return integer(conn.gateway.pubsub.receivers(args[1]))
+            if entry.name == "select":
+                self._db = parse.database(args[1])
+                return OK
+            if entry.name in ("ping", "echo", "time"):
+                return entry.handle(conn, args)
+            raise CommandError("ERR This Redis command is not allowed from script")
+        except CommandError as exc:
+            return error(str(exc))
+
+
+def _data_bytes(state: Keyspace) -> int:
+    """Return the size without the script cache, which a script that deletes needs too."""
+    return used_bytes(state) - database(state, m.SCRIPTS).values.size
+
+
+def _shebang_problem(source: bytes) -> str:
+    """Say why the first line of `source` does not match `_SHEBANG`."""
+    engine, *options = source[:256].partition(b"\n")[0].decode(errors="replace").split()
+    if engine != "#!lua":
+        return f"Unexpected engine in script shebang: {engine}"
+    for option in options:
+        if not option.startswith("flags="):
+            return f"Unknown lua shebang option: {option}"
+        for flag in re.findall(r"[^,]*[^a-z,-][^,]*", option.removeprefix("flags=")):
+            return f"Unexpected flag in script shebang: {flag}"
+    return "Invalid script shebang"
+
+
+def _stopped_clock(now_ms: int) -> Clock:
+    """Return a clock that refers to no state, because `replies.time_left` caches its clocks."""
+    return lambda: now_ms
+
+
+def _extra_cost(command: Any, result: bytes) -> int:
+    """Return for how many further plain commands a slow one counts."""
+    if type(command) is m.Append and type(length := _MACHINE.decode_result(result)) is int:
+        return length >> 16  # it copies the whole value
+    return 3 if type(command) in (m.IncrByFloat, m.HashIncrByFloat) else 0

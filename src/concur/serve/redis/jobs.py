@@ -1,0 +1,109 @@
+"""Jobs: the requests of a connection that take several turns of the event loop.
+
+A script is a job, and so is a transaction that contains scripts. A long transaction is one too,
+because preparing it and its reply takes several slices. `concur.serve.redis.scripts` runs them.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from itertools import chain
+from typing import TYPE_CHECKING, TypeVar
+
+from concur._internal.steps import SLICE_S, Steps
+from concur._internal.steps import advance as next_step
+from concur.machines import Redis
+from concur.machines.redis import commands as m
+from concur.machines.redis.transactions import member, pack
+from concur.machines.redis.unlimited import Exemption
+from concur.serve.redis.long_replies import render_parts
+from concur.serve.redis.resp import NIL_ARRAY, array
+from concur.serve.redis.transactions import Part, Transaction
+from concur.serve.system.environment import env
+
+if TYPE_CHECKING:
+    from concur.serve.redis.attempts import Attempt
+    from concur.serve.redis.connection import RespConnection
+    from concur.serve.redis.gateway import Gateway
+
+T = TypeVar("T")
+
+_MACHINE = Redis()
+
+
+class Job:
+    """One script, or with `multi` a transaction that is long or contains scripts."""
+
+    __slots__ = (
+        "blocked", "connection", "deadline", "log_full", "losses", "multi", "repeats",
+        "transaction", "waits", "wanted",
+    )  # fmt: skip
+
+    def __init__(self, connection: "RespConnection", transaction: Transaction, multi: bool) -> None:
+        self.connection, self.transaction, self.multi = connection, transaction, multi
+        self.deadline: float | None = None  # set by its first conflict
+        self.losses = self.waits = 0  # races lost, and reservations waited for
+        self.wanted: set[int] = set()  # checksums of the keys of its failed attempts
+        self.log_full: str | None = None  # once it has waited for the log: the refusal, or ""
+        self.blocked: Attempt | None = None  # sent again as it is until this gateway's turn comes
+        self.repeats = 0  # on a spare: failures in a row that the returned values do not explain
+
+    @classmethod
+    def of_command(cls, connection: "RespConnection", body: bytes, reply: Part) -> "Job":
+        """Return the job that runs one command as a long transaction."""
+        t = Transaction()
+        t.bodies, t.parts, t.size = [body], [reply], len(body)
+        return cls(connection, t, False)
+
+
+def needs_job(gateway: "Gateway", body: bytes) -> bool:
+    """Return whether a command has so many arguments that only a long transaction can hold it."""
+    return gateway.takes_long() and member(_MACHINE, body)[1] is None
+
+
+async def in_slices(steps: Steps[T], exemption: Exemption | None = None) -> T:
+    """Return the result of `steps`, and let the event loop run after each slice of them."""
+    run_slice = partial(_run_slice, steps)
+    while not (ended := exemption.call(run_slice) if exemption else run_slice()):
+        await asyncio.sleep(0)
+    return ended[0]
+
+
+def _run_slice(steps: Steps[T]) -> tuple[T] | None:
+    until_s = env.monotonic() + SLICE_S
+    try:
+        next(steps)
+        while env.monotonic() <= until_s:
+            next(steps)
+    except StopIteration as end:
+        return (end.value,)
+    return None
+
+
+def may_grow(bodies: list[bytes]) -> Steps[bool]:
+    """Return whether any of `bodies` may add data outside the script cache."""
+    for body in bodies:
+        number, command = member(_MACHINE, body)
+        if number != m.SCRIPTS and _MACHINE.may_grow(command):
+            return True
+        yield
+    return False
+
+
+def long_exec(transaction: Transaction) -> Steps[m.LongExec]:
+    """Return the command that runs `transaction`, which has no scripts."""
+    packed = yield from pack(chain(transaction.guards, ((b, b"") for b in transaction.bodies)))
+    return m.LongExec(packed, (yield from Exemption().run(may_grow(transaction.bodies))))
+
+
+def answer(job: Job, parts: list[Part], results: Sequence[bytes] | None) -> Steps[None]:
+    """Reply to a job that has been committed, or without `results` has failed its watches."""
+    if results is None:
+        job.connection.finish_job(NIL_ARRAY[job.connection.protocol])
+        return
+    steps = render_parts(parts, results)
+    while (replies := next_step(steps)) is None:
+        yield
+        if job.connection.job is not job:  # the client has disconnected
+            return
+    job.connection.finish_job(array(replies) if job.multi else replies[0])
