@@ -23,6 +23,7 @@ from concur.serve.pipeline.rejections import rejection_message
 from concur.serve.pipeline.room import Room
 from concur.serve.pipeline.submission import Results, Submit, Submitter, split
 from concur.serve.redis.connection import RespConnection
+from concur.serve.redis.info import Statistics
 from concur.serve.redis.limits import Limits
 from concur.serve.redis.long_replies import LONG_BYTES, render_last
 from concur.serve.redis.outage import MAYBE_EXECUTED, NOT_EXECUTED, Outage, is_failure
@@ -159,6 +160,7 @@ class Gateway(Pipeline):
         self._reserved = False  # scripts have reserved keys, as this batch of writes is filled
         self.outage = Outage(self)
         self.sentinel = Sentinel()
+        self.statistics = Statistics(self)
         self.waiters = Waiters(self)
         self.pubsub = PubSub(self)
         self.scripts = ScriptRunner(self)
@@ -226,6 +228,7 @@ class Gateway(Pipeline):
     def tick(self) -> None:
         """Schedule a `Tick` command if a key is due to expire. Call this about every 100 ms."""
         self.outage.tick()
+        self.statistics.sample()
         if self.waiters.count or self.pubsub.polling:
             self.follow()
             self.waiters.wake()
