@@ -35,8 +35,12 @@ from concur.serve.etcd.watches import WatchStream
 if TYPE_CHECKING:
     from concur.serve.etcd.gateway import Gateway
 
-VERSION, CLUSTER_VERSION = "3.5.21", "3.5.0"
-"""The release of etcd whose API is served. Kubernetes uses progress requests from 3.5.13 on."""
+VERSION, CLUSTER_VERSION = "3.5.24", "3.5.0"
+"""The release of etcd whose API is served, and the oldest that kubeadm accepts.
+
+From 3.5.13 on, Kubernetes serves consistent lists from its cache. It then relies on the answer to a
+progress request never overtaking an event, which `WatchHub` ensures.
+"""
 
 TTL_S_MIN = 2
 """A shorter lease is extended to this, as in etcd with its default election timeout."""
