@@ -85,7 +85,7 @@ def to_file(url: Url, path: Path, report: Report, progress: Progress) -> None:
     whole = replace(machine.initial(), store=state)
     header = files.Header(
         cluster=str(url), cluster_id="", node="", protocol="raft", machine=Embedded.name,
-        executed=0,
+        executed=0, imported_revision=state.revision,
     )  # fmt: skip
     if files.save(files.contents(header, machine, whole), path).load(machine).store != state:
         path.unlink()

@@ -4,7 +4,12 @@ import asyncio
 import shutil
 from pathlib import Path
 
+import pytest
+from msgspec.structs import replace
+
 from concur import aio
+from concur.embedded.machine import Embedded
+from concur.machines import Batch
 from concur.machines.coordination import Put
 from concur.machines.lock import Acquire, Holder, Lock, LockState, Release
 from concur.serve.backup import file as files
@@ -15,6 +20,8 @@ from tests.serve.named import Named
 
 SEED = Path(__file__).parent / "data" / "lock-1.seed"
 """A marked seed, in which ann holds the token 7."""
+IMPORT, IMPORTED_MS = SEED.with_name("import-v5.backup"), 1_800_000_000_000
+"""An import of etcd at revision 7, and its time."""
 
 
 def test_sequences_jump_and_counters_restore_exactly(tmp_path):
@@ -78,6 +85,24 @@ def test_a_stored_seed_jumps_also_through_a_snapshot():
     state, released = lock.apply(lock.restore(lock.snapshot(state)), Release("ann", 7))
     assert (released, lock.apply(state, Acquire("bob"))[1]) == (True, 10**15 + 1)
     assert lock.restore(lock.snapshot(state)) == LockState(None, 10**15)
+
+
+def first_revision(backup, founded_ms):
+    return seed.Seed(f"{founded_ms:012x}", backup).state(Batch(Embedded())).store.revision
+
+
+@pytest.mark.parametrize(
+    ("age_ms", "revision"),
+    [(-(10**9), 10**9 + 7), (0, 10**9 + 7), (5000, 10**9 + 5 * 10**6), (10**12, 10**9 + 10**13)],
+)
+def test_an_import_raises_the_revision_with_its_age_and_by_a_bounded_amount(age_ms, revision):
+    assert first_revision(files.verify(IMPORT), IMPORTED_MS + age_ms) == revision
+
+
+def test_an_import_of_an_earlier_release_jumps_as_it_did_then():
+    backup = files.verify(IMPORT)
+    earlier = backup._replace(header=replace(backup.header, imported_revision=0))
+    assert first_revision(earlier, IMPORTED_MS) == 1000 * IMPORTED_MS
 
 
 def test_revisions_do_not_repeat_when_restores_follow_each_other_closely(tmp_path):

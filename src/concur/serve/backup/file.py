@@ -6,7 +6,8 @@ STATE                 the result of `Machine.snapshot`
 CHECKSUM              32 bytes: SHA-256 of everything before them
 
 Version 4 has the same layout. It marks a state in a format of feature level 4, so that earlier
-releases, which could not start from it, refuse to restore it.
+releases, which could not start from it, refuse to restore it. Version 5 does the same for an
+import, from which they would derive another first revision.
 
 A file that begins with `concur seed 1` has the same layout (`concur.serve.backup.seed`).
 """
@@ -27,7 +28,7 @@ from concur._internal.inputs import ANSWER_BYTES_MAX, expecting
 from concur._internal.output import AtomicFile
 from concur._internal.steps import finish
 from concur.errors import BadInput
-from concur.features import QUOTAS
+from concur.features import DOMAINS, QUOTAS
 from concur.machines.base import Machine
 from concur.machines.batch import Batch
 from concur.machines.coordination.machine import KeepsStore
@@ -63,6 +64,8 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     """The address of each of the cluster's nodes."""
     followers: tuple[str, ...] = ()
     """The nodes that must not found the restored cluster by themselves, since another one may."""
+    imported_revision: Annotated[int, msgspec.Meta(ge=0)] = 0
+    """The revision of the etcd server that the state was imported from, or 0."""
     created: str = ""
     state_bytes: Annotated[int, msgspec.Meta(ge=0)] = 0
 
@@ -110,7 +113,7 @@ def contents(header: Header, machine: Machine[Any, Any], state: Any) -> Iterator
     """Return `encode` in pieces. The size comes first, so a streamed state is encoded twice."""
     pieces = machine._stream(state)
     size = sum(map(len, pieces))
-    version = _version(machine, state)
+    version = DOMAINS if header.imported_revision else _version(machine, state)
     return framed(header, size, machine._stream(state) if machine._streams() else pieces, version)
 
 
@@ -160,7 +163,7 @@ def _verify(file: BinaryIO, path: Path, name: object) -> Backup:
         raise BadInput(f"{name}: a snapshot of etcd; start etcd on it, and use concur import")
     if first is None:
         raise BadInput(f"{name}: not a backup, expected a file from concur admin backup")
-    if int(first[1]) not in (FORMAT, QUOTAS):
+    if int(first[1]) not in (FORMAT, QUOTAS, DOMAINS):
         raise BadInput(f"{name}: backup format {int(first[1])}, expected {FORMAT}; upgrade Concur")
     line, advice = file.readline(ANSWER_BYTES_MAX), "use another copy"
     try:

@@ -32,6 +32,7 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.machines.base import Machine
 from concur.machines.batch import Batch
+from concur.machines.coordination.machine import RESTORE_GAP
 from concur.machines.lock import Lock
 from concur.messages import encode
 from concur.serve.backup import file as files
@@ -54,6 +55,8 @@ CHUNK_BYTES = 512 << 10  # nodes of release 0.2 accept answers of at most 1 MiB
 RETRY_S = 0.25
 RECENT_S = 3600
 """After this time, the clock is well over `RESTORE_GAP` ahead of a restored store's revision."""
+IMPORT_AGE_MS_MAX = 10**10
+"""The age from which an import's first revision stops growing. It is part of the storage format."""
 
 
 class Seed(NamedTuple):
@@ -67,6 +70,8 @@ class Seed(NamedTuple):
         founded_ms = cluster_id.founded_ms(self.cluster_id)
         state = self.backup.load(machine)
         inner = machine.inner if isinstance(machine, Batch) else machine
+        if self.backup.header.imported_revision:
+            return machine.after_restore(state, _import_time_ms(self.backup.header, founded_ms))
         if self.backup.is_marked:
             return inner._after_marked_restore(state, founded_ms)
         return state if type(inner) is Lock else machine.after_restore(state, founded_ms)
@@ -77,6 +82,17 @@ class Seed(NamedTuple):
             file.seek(offset)
             return file.read(CHUNK_BYTES if digest == self.backup.digest else 0)
         return b""
+
+
+def _import_time_ms(header: files.Header, founded_ms: int) -> int:
+    """Return the time to restore an import at, on a scale that starts at its own revision.
+
+    A restore raises the revision to the time in microseconds. Unix time would give it 16 digits,
+    and the JSON libraries of Lua round to 14. The import's age takes its place, so that a second
+    cluster from the same file still starts above the revisions of the first.
+    """
+    age_ms = founded_ms - 1000 * int(datetime.fromisoformat(header.created).timestamp())
+    return (header.imported_revision + RESTORE_GAP) // 1000 + min(age_ms, IMPORT_AGE_MS_MAX)
 
 
 def left_out(backup: Backup, config: NodeConfig, nodes: Mapping[str, str]) -> dict[str, str]:
