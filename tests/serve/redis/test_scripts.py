@@ -268,6 +268,18 @@ def test_a_script_whose_key_keeps_changing_gives_up(monkeypatch: pytest.MonkeyPa
     assert rig.client().ask("get", "n").endswith(b"00\r\n")
 
 
+def test_a_script_claims_its_keys_only_once_it_keeps_losing() -> None:
+    def step() -> None:
+        if len(claimed) <= scripts.CLAIM_FAILURES:
+            rig.state, _ = MACHINE.inner.apply(rig.state, m.IncrBy(b"n", 100))
+        rig.execute()()
+        claimed.append(bool(rig.state.shared.claims))
+
+    claimed, rig = list[bool](), Rig()
+    assert replies(rig, evaluating(rig, 1, "eval", INCREMENT, 1, "n"), step) == [b":301\r\n"]
+    assert claimed == [False, False, True, False]
+
+
 def test_a_script_that_waits_for_its_turn_does_not_give_up(monkeypatch: pytest.MonkeyPatch) -> None:
     def step() -> None:
         rig.now_ms += 10

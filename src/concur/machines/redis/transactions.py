@@ -6,9 +6,9 @@ script against its own, possibly stale, copy of the state and records each comma
 script would then have done exactly the same had it run at this position in the log.
 
 **Claims.** The gateway nearest to the leader would win every race for a contended key. A gateway
-whose commit fails therefore joins a queue for the keys, and scripts from gateways behind it, or
-outside the queue, may not write them. A claim ends when its owner's commit succeeds, or after its
-duration if the owner has died. Claims affect only fairness, never the outcome of a script.
+whose commits keep failing therefore joins a queue for the keys, and scripts from gateways behind
+it, or outside the queue, may not write them. A claim ends when its owner's commit succeeds, or
+after its duration if the owner has died. Claims affect only fairness, never a script's outcome.
 """
 
 import zlib
@@ -182,6 +182,12 @@ class Budget:
             self._keys / WRITTEN_MAX, self._walks / WALKS_MAX, self._hidden / LONG_KEYS_MAX,
             self._elements / (2 * cmd.ELEMENTS_MAX), self._bytes / cmd.REPLY_LENGTH_MAX,
         )  # fmt: skip
+
+    def copy(self) -> "Budget":
+        """Return a budget that has used as much as this one."""
+        other = Budget.__new__(Budget)
+        other.__dict__.update(self.__dict__)
+        return other
 
     def run(self, state: Keyspace, body: bytes) -> Steps[tuple[Keyspace, bytes]]:
         """Run one encoded command, as `Machine.run` does."""

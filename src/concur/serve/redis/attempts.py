@@ -8,9 +8,9 @@ would leave the store larger.
 import asyncio
 import re
 from collections.abc import Awaitable, Sequence
-from copy import copy
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from itertools import compress
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from concur._internal.steps import Steps
 from concur.machines import Redis, Refused
@@ -22,12 +22,13 @@ from concur.machines.redis.quota import used_bytes
 from concur.machines.redis.transactions import MOVABLE, Budget, is_read_only, member
 from concur.machines.redis.unlimited import Exemption
 from concur.serve.redis import parse
+from concur.serve.redis.blind_writes import probe_for
 from concur.serve.redis.commands import CommandSpec, in_database
 from concur.serve.redis.exemptions import unexempted_scan, with_advice
 from concur.serve.redis.jobs import Job, in_slices, may_grow
 from concur.serve.redis.local import TABLE, publish_command
 from concur.serve.redis.long_replies import render
-from concur.serve.redis.lua import Interpreter, ScriptAborted
+from concur.serve.redis.lua import Arguments, DeferredCallFailed, Interpreter, ScriptAborted
 from concur.serve.redis.parse import CommandError, printable
 from concur.serve.redis.replies import OOM
 from concur.serve.redis.resp import OK, bulk, error, integer
@@ -35,7 +36,7 @@ from concur.serve.redis.transactions import Part, Script
 from concur.serve.redis.translation import Clock
 
 if TYPE_CHECKING:
-    pass
+    from concur.serve.redis.gateway import Gateway
 
 T = TypeVar("T")
 
@@ -57,6 +58,11 @@ each. A `Commit` has room for 20,000 keys.
 READS_CHECKED_MAX = 64
 """Reads of an aborted script that are still checked: it may have looped over stale data."""
 
+PROBED_CALLS_MAX, PROBED_BYTES_MAX = 256, 256 << 10
+"""The part of an attempt in which writes may be blind. Probes do not use its budget, so they must
+fit in the room that a commit has beyond the limits of its attempts.
+"""
+
 CACHED_MAX = 10_000
 """Cached scripts from which only SCRIPT LOAD adds more. A client that formats values into its
 scripts would otherwise grow the replicated state with each EVAL.
@@ -68,22 +74,49 @@ _OOM_FLAGS = re.compile(rb"allow-oom|no-writes")
 _SHEBANG = re.compile(rb"#!lua(?: +flags=([a-z,-]*))? *(?=\r?\n)")
 
 
+class _Position(NamedTuple):
+    """How far an attempt has come."""
+
+    state: Keyspace
+    calls: int
+    budget: Budget
+    size: int
+    cost: int
+
+
+class Terms(NamedTuple):
+    """What holds for all attempts of a round."""
+
+    long: bool
+    """Whether the cluster takes long transactions."""
+    blind: bool
+    """Whether writes may be blind (`concur.serve.redis.blind_writes`)."""
+
+    @classmethod
+    def of(cls, gateway: "Gateway") -> "Terms":
+        """Return the present terms of `gateway`."""
+        # Where room is short, a write must add no more than it was admitted for. A spare learns
+        # the state only from conflicts.
+        return cls(gateway.takes_long(), gateway.room.is_ample and not gateway.is_spare)
+
+
 class Attempt:
     """One evaluation of a job: the state that it produces, and the calls that lead there."""
 
-    def __init__(self, job: Job, state: Keyspace, full: str = "") -> None:
+    def __init__(self, job: Job, state: Keyspace, terms: Terms, full: str = "") -> None:
+        self._terms = terms
         self._full = full  # why growth is refused, or ""
         self._denial = ""  # the same for the running script, until its first write
         self.job, self.before, self.state = job, state, state
         self.calls: list[m.Call] = []
         self.parts: list[Part] = []
-        self._may_be_long = job.connection.gateway.takes_long()
         self.budget = Budget(_MACHINE, keys_max=KEYS_MAX)
         self.exemption = Exemption()
         self._least_bytes, self._shrinks = used_bytes(state), 0
         self.size = sum(len(body) + _CALL_BYTES for body, _ in job.transaction.guards)
         self.slow = self.costly = self.waited = False
         self._db = 0
+        self._blind: list[int] = []  # the positions of blind writes in `calls`
         self._deadlines: set[int] = set()  # the expiry times of the TTLs that its commands set
         self._cost = 0  # of the calls of scripts, in units of a plain command
 
@@ -118,6 +151,14 @@ class Attempt:
         except Refused:
             return True
 
+    def results_for_parts(self, results: Sequence[bytes] | None) -> Sequence[bytes] | None:
+        """Return the results of the commit's unchecked calls, without those of blind writes."""
+        if not (results and self._blind):
+            return results
+        blind = set(self._blind)
+        kept = (at not in blind for at, (_, expected) in enumerate(self.calls) if not expected)
+        return list(compress(results, kept))
+
     async def _run(self, lua: Interpreter, script: Script) -> bytes:
         cache = database(self.state, m.SCRIPTS)
         cached, source = value_at(cache, script.sha), script.source
@@ -131,20 +172,23 @@ class Attempt:
         if not shebang and source.startswith(b"#!"):
             return error(f"ERR {_shebang_problem(source)}")
         read_only = script.read_only or bool(shebang and b"no-writes" in (shebang[1] or b""))
-        self._denial = "" if shebang else self._full
         if self._full and shebang and not (script.load or _OOM_FLAGS.search(shebang[0])):
             return error(OOM + self._full)
         code = source[shebang.end() :] if shebang else source
-        state, count, budget, size = self.state, len(self.calls), copy(self.budget), self.size
-        self._db, cost = script.db, self._cost
+        start = self._position()
         try:
-            compiled, reply = await lua.run(
-                script, code, self.job.connection.protocol, partial(self._answer, read_only)
-            )
+            for may_defer in (True, False):
+                self._db, self._denial = script.db, "" if shebang else self._full
+                try:
+                    compiled, reply = await lua.run(
+                        script, code, self.job.connection.protocol, may_defer,
+                        partial(self._answer, read_only),
+                    )  # fmt: skip
+                    break
+                except DeferredCallFailed:
+                    self._roll_back(start)
         except (ScriptAborted, Refused) as exc:
-            calls, self.calls = self.calls[count:][:READS_CHECKED_MAX], self.calls[:count]
-            self.state, self.budget, self.size, self._cost = state, budget, size, cost
-            for body, _ in calls:
+            for body, _ in self._roll_back(start)[:READS_CHECKED_MAX]:
                 if lua.killed or not is_read_only(_MACHINE, [body]):  # a killed one must not retry
                     break
                 await self._finish(self._call(body))
@@ -163,23 +207,55 @@ class Attempt:
         return bulk(script.sha) if compiled and script.load else reply
 
     def _finish(self, steps: Steps[T]) -> Awaitable[T]:
-        return in_slices(steps, self.exemption if self._may_be_long else None)
+        return in_slices(steps, self.exemption if self._terms.long else None)
 
-    async def _answer(self, read_only: bool, args: list[bytes]) -> tuple[bytes, bool]:
-        """Return the reply to a `redis.call`, and whether the script's limits start again."""
-        before = self.state
-        reply = await self._finish(self._command(read_only, args))
-        if self.state is before or (size := used_bytes(self.state)) >= self._least_bytes:
-            return reply, False
-        self._least_bytes, self._shrinks = size, self._shrinks + 1
-        return reply, not self._shrinks % RENEWING_CALLS
+    def _position(self) -> _Position:
+        return _Position(self.state, len(self.calls), self.budget.copy(), self.size, self._cost)
+
+    def _roll_back(self, to: _Position) -> list[m.Call]:
+        """Undo the calls since `to`, and return them."""
+        undone = self.calls[to.calls :]
+        del self.calls[to.calls :]
+        self._blind = [at for at in self._blind if at < to.calls]
+        self.state, self.size, self._cost = to.state, to.size, to.cost
+        self.budget = to.budget.copy()
+        return undone
+
+    def _answer(
+        self, read_only: bool, deferred: list[Arguments], awaited: Arguments | None
+    ) -> Awaitable[tuple[bytes | None, bool]]:
+        """Act as a `lua.Answer`."""
+        return self._finish(self._commands(read_only, deferred, awaited))
+
+    def _commands(
+        self, read_only: bool, deferred: list[Arguments], awaited: Arguments | None
+    ) -> Steps[tuple[bytes | None, bool]]:
+        renewals, reply = self._shrinks // RENEWING_CALLS, b""
+        for args in deferred if awaited is None else (*deferred, awaited):
+            before = self.state
+            reply = yield from self._command(read_only, args, args is not awaited)
+            if args is not awaited and reply.startswith(b"-"):
+                return None, False
+            if self.state is not before and (size := used_bytes(self.state)) < self._least_bytes:
+                self._least_bytes, self._shrinks = size, self._shrinks + 1
+        return reply, self._shrinks // RENEWING_CALLS > renewals
+
+    def _make_blind(self, command: Any, result: bytes) -> None:
+        """Check the last call by a probe instead of its result, if it has one."""
+        if len(self.calls) > PROBED_CALLS_MAX or self.size > PROBED_BYTES_MAX:
+            return
+        if found := probe_for(command, result, database(self.state, self._db)):
+            probe, expected = in_database(self._db, found[0]), transactions.digest(found[1])
+            self._blind.append(len(self.calls) - 1)
+            self.calls[-1:] = (self.calls[-1][0], b""), (probe, expected)
+            self.size += len(probe) + _CALL_BYTES
 
     def _call(self, body: bytes, checked: bool = True, time_left: bool = False) -> Steps[bytes]:
         """Run and record a command. With `time_left`, the script sees an expiry time as a TTL."""
         self.size += len(body) + _CALL_BYTES
         limits = self.job.connection.gateway.limits
         most = (
-            limits.transaction_bytes_max if self._may_be_long else limits.request.request_bytes_max
+            limits.transaction_bytes_max if self._terms.long else limits.request.request_bytes_max
         )
         if self.size > most:
             raise Refused(f"more than {most} bytes of commands in a transaction")
@@ -194,10 +270,10 @@ class Attempt:
         self.calls.append((body, expected if checked else b""))
         return result
 
-    def _command(self, read_only: bool, args: list[bytes]) -> Steps[bytes]:
+    def _command(self, read_only: bool, args: Arguments, is_discarded: bool) -> Steps[bytes]:
         """Return the RESP2 reply to a `redis.call`."""
         self._cost += 1
-        if self._cost > (most := m.LONG_COMMANDS_MAX if self._may_be_long else CALLS_MAX):
+        if self._cost > (most := m.LONG_COMMANDS_MAX if self._terms.long else CALLS_MAX):
             raise Refused(f"it called more than {most} commands")
         conn, entry = self.job.connection, TABLE.get(args[0].upper())
         try:
@@ -221,7 +297,9 @@ class Attempt:
                 body = in_database(self._db, command)
                 result = yield from self._call(body, time_left=entry.name in ("ttl", "pttl"))
                 self._cost += _extra_cost(command, result)
-                if not self._may_be_long:
+                if is_discarded and self._terms.blind:  # if it failed, the script runs again
+                    self._make_blind(command, result)
+                if not self._terms.long:
                     result = with_advice(conn.gateway.scripts.advice(), result)
                 return (yield from render(shape[0], result))
             if entry.name == "publish":

@@ -35,13 +35,14 @@ class Job:
     """One script, or with `multi` a transaction that is long or contains scripts."""
 
     __slots__ = (
-        "blocked", "connection", "deadline", "log_full", "losses", "multi", "repeats",
+        "blocked", "connection", "deadline", "failures", "log_full", "losses", "multi", "repeats",
         "transaction", "waits", "wanted",
     )  # fmt: skip
 
     def __init__(self, connection: "RespConnection", transaction: Transaction, multi: bool) -> None:
         self.connection, self.transaction, self.multi = connection, transaction, multi
         self.deadline: float | None = None  # set by its first conflict
+        self.failures = 0  # commits that did not run it, for whatever reason
         self.losses = self.waits = 0  # races lost, and reservations waited for
         self.wanted: set[int] = set()  # checksums of the keys of its failed attempts
         self.log_full: str | None = None  # once it has waited for the log: the refusal, or ""

@@ -3,14 +3,19 @@
 An instruction hook cannot interrupt a C function, and `string.find` can backtrack for years. In a
 process of its own such a script costs the node nothing, and every limit is enforced by ending that
 process, which no `pcall` or coroutine can catch. The next script starts a new one.
+
+The child usually answers within microseconds, in less time than a turn of the event loop takes. The
+parent therefore waits for it directly, and gives the loop a turn only about every `TURN_S`.
 """
 
 import asyncio
+import os
+import select
 import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Awaitable, Callable
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -20,6 +25,7 @@ from msgspec import msgpack
 from concur._internal.extras import install_extra
 from concur.serve.redis.limits import Limits
 from concur.serve.redis.transactions import Script
+from concur.serve.system.environment import env
 
 WORKER = Path(__file__).with_name("lua_worker.py")
 
@@ -29,102 +35,192 @@ STUCK_S = 30.0
 RENEWED_S_MAX = 900.0
 """Wall-clock time after which a script's limits no longer start again."""
 
+TURN_S = 0.001
+"""For how long scripts run before the event loop gets a turn, and the longest wait outside it."""
+
+Arguments = list[bytes]
+Answer = Callable[[list[Arguments], Arguments | None], Awaitable[tuple[bytes | None, bool]]]
+"""Runs the calls whose results a script discards, and then the one that it waits for, if any.
+
+It returns the reply to that one, or None if one of the others has failed. It also returns whether
+the limits on instructions and time start again.
+"""
+
+
+class DeferredCallFailed(Exception):
+    """A script has gone on after a call that would have stopped it. It has to run again."""
+
 
 class ScriptAborted(Exception):
     """A script was stopped before its end. The message says why."""
 
 
+class Child:
+    """A running `lua_worker`, and the pipes to it. Raises OSError if it cannot start."""
+
+    def __init__(self, limits: Limits) -> None:
+        bounds = limits.script_instructions_max, limits.script_bytes_max, limits.script_cpu_s
+        # Run it by its path: importing the package would make each start ten times slower.
+        self.process = subprocess.Popen(
+            [sys.executable, "-P", str(WORKER), *map(str, bounds)],
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, start_new_session=True,
+        )  # fmt: skip
+        assert self.process.stdin is not None
+        assert self.process.stdout is not None
+        self._pipes = self.process.stdin, self.process.stdout
+        self._input, self._output = self.process.stdin.fileno(), self.process.stdout.fileno()
+        os.set_blocking(self._input, False)
+        self._poll = select.poll()
+        self._poll.register(self._output, select.POLLIN)
+        self._unwatch: Callable[[], object] | None = None
+        self._turn_s = 0.0  # when the event loop is due its next turn
+
+    async def ask(self, message: Any, until_s: float) -> Any:
+        """Send `message`, and return the child's next one.
+
+        Raises TimeoutError after the time `until_s`, and ConnectionError if the child has exited.
+        """
+        data = msgpack.encode(message)
+        unsent = memoryview(len(data).to_bytes(4) + data)
+        while unsent := unsent[self._write(unsent) :]:
+            await self._wait_for(self._input, until_s)
+        received = bytearray()
+        while len(received) < 4 + int.from_bytes(received[:4]):
+            if env.monotonic() > self._turn_s or not self._poll.poll(1000 * TURN_S):
+                await self._wait_for(self._output, until_s)
+            if not (piece := os.read(self._output, 1 << 16)):
+                raise ConnectionError
+            received += piece
+        return msgpack.decode(memoryview(received)[4:])
+
+    def begin_turn(self) -> None:
+        """Note that the event loop has just had a turn."""
+        self._turn_s = env.monotonic() + TURN_S
+
+    def stop(self) -> int:
+        """End the process, and return its exit status."""
+        self._stop_watching()
+        self.process.kill()
+        for pipe in self._pipes:
+            pipe.close()
+        return self.process.wait()
+
+    def _write(self, data: memoryview) -> int:
+        try:
+            return os.write(self._input, data)
+        except BlockingIOError:
+            return 0
+
+    async def _wait_for(self, pipe: int, until_s: float) -> None:
+        """Let the event loop run until `pipe` is ready."""
+        if (left_s := until_s - env.monotonic()) <= 0:
+            raise TimeoutError
+        loop, ready = asyncio.get_running_loop(), asyncio.Event()
+        if pipe == self._output:
+            loop.add_reader(pipe, ready.set)
+            self._unwatch = partial(loop.remove_reader, pipe)
+        else:
+            loop.add_writer(pipe, ready.set)
+            self._unwatch = partial(loop.remove_writer, pipe)
+        try:
+            async with asyncio.timeout(left_s):
+                await ready.wait()
+        finally:
+            self._stop_watching()
+        self.begin_turn()
+
+    def _stop_watching(self) -> None:
+        if self._unwatch is not None:
+            self._unwatch()
+            self._unwatch = None
+
+
 class Interpreter:
-    """The child process, which starts with the first script."""
+    """Runs scripts in a `Child`, which starts with the first one."""
 
     def __init__(self, limits: Limits) -> None:
         self.running = False
         self.killed = False  # whether SCRIPT KILL stopped the latest script
         self._limits = limits
-        self._process: subprocess.Popen[bytes] | None = None
-        self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+        self._child: Child | None = None
 
     async def run(
-        self, script: Script, code: bytes, protocol: int,
-        command: Callable[[list[bytes]], Awaitable[tuple[bytes, bool]]],
-    ) -> tuple[bool, bytes]:  # fmt: skip
+        self, script: Script, code: bytes, protocol: int, may_defer: bool, answer: Answer
+    ) -> tuple[bool, bytes]:
         """Run `code`, and return whether it compiled and the reply for the client.
 
-        `command` answers each `redis.call`, and says whether the limits on instructions and time
-        start again. An exception that it raises stops the script.
-        Raises ScriptAborted if the script exceeds a limit or cannot be run.
+        With `may_defer`, the script does not wait for calls whose results it discards. Raises
+        DeferredCallFailed if one of those fails, and ScriptAborted if the script exceeds a limit or
+        cannot be run. An exception that `answer` raises stops the script too.
         """
-        message: Any = (script.sha, code, script.load, script.keys, script.arguments, protocol)
-        self.running, self.killed, finished = True, False, False
-        clock = asyncio.get_running_loop().time
-        until_s = clock() + RENEWED_S_MAX
-        wall_s = self._limits.script_cpu_s + STUCK_S
+        request = script.sha, code, script.load, script.keys, script.arguments, protocol, may_defer
+        self.running, self.killed, kind = True, False, "aborted"
         try:
-            async with asyncio.timeout(wall_s) as timeout:
-                reader, writer = await self._connect()
-                while True:
-                    data = msgpack.encode(message)
-                    writer.write(len(data).to_bytes(4) + data)
-                    size = int.from_bytes(await reader.readexactly(4))
-                    kind, value = msgpack.decode(await reader.readexactly(size))
-                    if kind == "aborted":
-                        raise ScriptAborted(value)
-                    if kind != "call":
-                        finished = True
-                        return kind == "done", value
-                    reply, renews = await command(value)
-                    renews = renews and clock() < until_s and not timeout.expired()
-                    if renews:
-                        timeout.reschedule(clock() + wall_s)
-                    message = reply, renews
-        except TimeoutError:
-            raise ScriptAborted(
-                f"the interpreter did not respond or finish in {wall_s:g} s"
-            ) from None
-        except (asyncio.IncompleteReadError, ConnectionError):
-            raise ScriptAborted(self._why_ended(self.stop())) from None
-        except OSError as exc:
-            raise ScriptAborted(f"the interpreter cannot start: {exc}") from None
+            kind, value, has_failed = await self._converse(request, answer)
         finally:
             self.running = False
-            if self.killed or not finished:  # the kill may have come just after the last message
+            if self.killed or kind == "aborted":
                 self.stop()
+        if self.killed:  # the kill may have come just after the last message
+            raise ScriptAborted("killed by SCRIPT KILL")
+        if has_failed:
+            raise DeferredCallFailed
+        if kind == "aborted":
+            raise ScriptAborted(value)
+        return kind == "done", value
+
+    def begin_round(self) -> None:
+        """Note that the event loop has just had a turn."""
+        if self._child is not None:
+            self._child.begin_turn()
 
     def kill(self) -> None:
         """Stop the running script, for SCRIPT KILL."""
-        if self._process is not None:
+        if self._child is not None:
             self.killed = True
-            self._process.kill()
+            self._child.process.kill()
 
     def stop(self) -> int | None:
         """End the process, if there is one, and return its exit status."""
-        process, streams, self._process, self._streams = self._process, self._streams, None, None
-        if streams is not None:
-            streams[1].transport.abort()
-        if process is None:
-            return None
-        process.kill()
-        return process.wait()
+        child, self._child = self._child, None
+        return None if child is None else child.stop()
+
+    async def _converse(self, message: Any, answer: Answer) -> tuple[str, Any, bool]:
+        """Return the kind and value of the last message, and whether a deferred call has failed."""
+        child, has_failed = self._start(), False
+        wall_s, began_s = self._limits.script_cpu_s + STUCK_S, env.monotonic()
+        until_s = began_s + wall_s
+        try:
+            while True:
+                kind, deferred, value = await child.ask(message, until_s)
+                if kind != "call" and not deferred:
+                    return kind, value, has_failed
+                reply, renews = await answer(deferred, value if kind == "call" else None)
+                has_failed = reply is None
+                if kind != "call":
+                    return kind, value, has_failed
+                if renews := renews and env.monotonic() < min(until_s, began_s + RENEWED_S_MAX):
+                    until_s = env.monotonic() + wall_s
+                message = False if has_failed else reply, renews
+        except TimeoutError:
+            why = f"the interpreter did not respond or finish in {wall_s:g} s"
+        except ConnectionError:
+            why = self._why_ended(self.stop())
+        return "aborted", why, has_failed
 
     def _why_ended(self, status: int | None) -> str:
         if status == -signal.SIGPROF:
             return f"it used more than {self._limits.script_cpu_s:g} s of CPU time"
-        return "killed by SCRIPT KILL" if self.killed else f"the interpreter exited ({status})"
+        return f"the interpreter exited ({status})"
 
-    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        if self._streams is not None and not self._streams[0].at_eof():
-            return self._streams
+    def _start(self) -> Child:
+        if self._child is not None and self._child.process.poll() is None:
+            return self._child
         self.stop()
         if find_spec("lupa") is None:
             raise ScriptAborted(f"scripts need lupa; on the server, run: {install_extra('serve')}")
-        limits = self._limits
-        bounds = limits.script_instructions_max, limits.script_bytes_max, limits.script_cpu_s
-        ours, theirs = socket.socketpair()
-        with theirs:
-            # Run it by its path: importing the package would make each start ten times slower.
-            self._process = subprocess.Popen(
-                [sys.executable, "-P", str(WORKER), *map(str, bounds)],
-                stdin=theirs.fileno(), stdout=theirs.fileno(), start_new_session=True,
-            )  # fmt: skip
-        self._streams = await asyncio.open_connection(sock=ours)
-        return self._streams
+        try:
+            self._child = Child(self._limits)
+        except OSError as exc:
+            raise ScriptAborted(f"the interpreter cannot start: {exc}") from None
+        return self._child

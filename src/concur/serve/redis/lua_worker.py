@@ -1,13 +1,20 @@
 """The child process of `concur.serve.redis.lua`: it runs scripts in the sandbox of `sandbox.lua`.
 
 Its arguments are the limits on instructions, bytes and CPU seconds. Messages on the standard
-streams are MessagePack with a four-byte length. The parent sends a script. The child sends any
-number of ("call", arguments), each answered by a RESP2 reply and whether the limits on instructions
-and time start again, and then ("done", reply), ("invalid", reply) if the script does not compile,
-or ("aborted", reason) before it exits.
+streams are MessagePack with a four-byte length. The parent sends a script. Each message of the
+child is (kind, deferred, value):
+
+* ("call", _, arguments) is answered by a RESP2 reply, and whether the limits on instructions and
+  time start again. The reply is False if a deferred call has failed.
+* ("done", _, reply) ends the script, and so does ("invalid", _, reply) if it does not compile.
+* ("aborted", _, reason) precedes the child's exit.
+
+`deferred` has the arguments of the calls since the last message, whose results the script discards.
+The child has assumed that they succeed, and the parent runs them first.
 """
 
 import hashlib
+import io
 import json
 import math
 import operator
@@ -16,6 +23,7 @@ import resource
 import signal
 import struct
 import sys
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NoReturn
@@ -34,11 +42,19 @@ so this leaves room for garbage and one operation; `sandbox.lua` limits what a s
 CACHED_MAX, CACHED_BYTES_MAX = 128, 256 << 10
 """The number of scripts whose bytecode is kept, and the size of each."""
 
+DEFERRED_MAX, DEFERRED_BYTES_MAX = 64, 32 << 10
+"""The number of calls that are deferred in a row, and the bytes of their arguments."""
+
+OP_CALL, OP_TFORLOOP, ANY_COUNT = 28, 33, -1
+
+Site = tuple[int, int]
+"""The line of a function call, and its number of arguments or `ANY_COUNT`."""
+
 MORE_ESCAPES = str.maketrans({"/": "\\/", "\x7f": "\\u007f"})
 
 
-def send(kind: str, value: Any) -> None:
-    data = msgpack.encode((kind, value))
+def send(kind: str, deferred: list[Any], value: Any) -> None:
+    data = msgpack.encode((kind, deferred, value))
     sys.stdout.buffer.write(len(data).to_bytes(4) + data)
     sys.stdout.buffer.flush()
 
@@ -50,10 +66,111 @@ def receive() -> Any:
     return msgpack.decode(sys.stdin.buffer.read(int.from_bytes(header)))
 
 
-def abort(reason: str) -> NoReturn:
-    with suppress(OSError):
-        send("aborted", reason)
-    os._exit(0)
+class Bytecode(io.BytesIO):
+    """A reader of what `string.dump` returns in Lua 5.1 (see its `ldump.c`)."""
+
+    def using_sites(self) -> set[Site]:
+        """Return the sites of all function calls that are not statements, and so use a result."""
+        self.seek(12)  # the header
+        return set(self._function())
+
+    def _function(self) -> Iterator[Site]:
+        self._skip_string()  # the source's name
+        self._numbers("i", 3)  # the first and last line, and four counts of one byte each
+        code = self._numbers("I", self._count())
+        for _ in range(self._count()):  # constants: nil, a boolean, a number or a string
+            if (kind := self.read(1)[0]) == 4:
+                self._skip_string()
+            else:
+                self.read({0: 0, 1: 1, 3: 8}[kind])
+        for _ in range(self._count()):
+            yield from self._function()
+        for instruction, line in zip(code, self._numbers("i", self._count()), strict=True):
+            operation = instruction & 0x3F
+            if operation == OP_CALL and instruction >> 14 & 0x1FF != 1:  # C is the results + 1
+                yield line, (instruction >> 23) - 1  # B is the arguments + 1
+            elif operation == OP_TFORLOOP:
+                yield line, ANY_COUNT
+        for _ in range(self._count()):  # local variables, with their ranges
+            self._skip_string()
+            self._numbers("i", 2)
+        for _ in range(self._count()):  # upvalues
+            self._skip_string()
+
+    def _numbers(self, kind: str, count: int) -> tuple[int, ...]:
+        return struct.unpack(f"{count}{kind}", self.read(count * struct.calcsize(kind)))
+
+    def _count(self) -> int:
+        return self._numbers("i", 1)[0]
+
+    def _skip_string(self) -> None:
+        self.read(self._numbers("N", 1)[0])
+
+
+class Session:
+    """The compiled scripts, and the calls of the one that is running."""
+
+    def __init__(self, cpu_s: float) -> None:
+        self._cpu_s = cpu_s
+        self._compiled: dict[bytes, tuple[bytes, set[Site]]] = {}  # by SHA, oldest first
+        self._using: set[Site] | None = None  # of the running script, if that is known
+        self._deferred: list[tuple[bytes, ...]] = []
+        self._deferred_bytes = 0
+        self._may_defer = self._is_abandoned = False
+
+    def begin(self, may_defer: bool) -> None:
+        """Start the next script."""
+        self._may_defer, self._is_abandoned = may_defer, False
+        signal.setitimer(signal.ITIMER_PROF, self._cpu_s)  # the signal ends the process
+
+    def recall(self, sha: bytes) -> bytes | None:
+        """Return the bytecode of the script that is about to run, if it is kept."""
+        bytecode, self._using = self._compiled.get(sha, (None, None))
+        return bytecode
+
+    def remember(self, sha: bytes, bytecode: bytes) -> None:
+        """Keep the bytecode of the script that is about to run."""
+        if len(bytecode) <= CACHED_BYTES_MAX:
+            self._using = Bytecode(bytecode).using_sites()
+            self._compiled[sha] = bytecode, self._using
+        if len(self._compiled) > CACHED_MAX:
+            del self._compiled[next(iter(self._compiled))]
+
+    def call(self, line: int | None, *arguments: bytes) -> tuple[bytes | bool | None, bool]:
+        """Return the parent's answer to a call at `line`, or no reply if the call is deferred."""
+        if self._is_abandoned:
+            return False, False
+        if line is not None and self._is_statement(line, len(arguments)):
+            self._deferred_bytes += sum(map(len, arguments))
+            if len(self._deferred) < DEFERRED_MAX and self._deferred_bytes < DEFERRED_BYTES_MAX:
+                self._deferred.append(arguments)
+                return None, False
+        self.send("call", arguments)
+        reply, renews = receive()
+        if renews:
+            signal.setitimer(signal.ITIMER_PROF, self._cpu_s)
+        self._is_abandoned = reply is False
+        return reply, renews
+
+    def send(self, kind: str, value: Any) -> None:
+        """Send a message, with the deferred calls."""
+        send(kind, self._deferred, value)
+        self._deferred, self._deferred_bytes = [], 0
+
+    def abort(self, reason: str) -> NoReturn:
+        """Tell the parent why the script is stopped, and exit."""
+        with suppress(OSError):
+            self.send("aborted", reason)
+        os._exit(0)
+
+    def _is_statement(self, line: int, count: int) -> bool:
+        """Return whether a call discards its results, as no other call looks like it.
+
+        A metamethod has no site, but gets a table as an argument, which `sandbox.lua` rejects.
+        """
+        if not self._may_defer or self._using is None:
+            return False
+        return (line, count) not in self._using and (line, ANY_COUNT) not in self._using
 
 
 def to_json(value: Any) -> str:
@@ -118,20 +235,7 @@ def serve(instructions_max: int, bytes_max: int, cpu_s: float) -> None:
         unpack_returned_tuples=True, max_memory=HEADROOM * bytes_max,
     )  # fmt: skip
     no_memory = f"it used more than {bytes_max / (1 << 20):g} MiB of memory"
-    bytecodes: dict[bytes, bytes] = {}  # by SHA, oldest first
-
-    def call(*arguments: bytes) -> tuple[bytes, bool]:
-        send("call", arguments)
-        reply, renews = receive()
-        if renews:
-            signal.setitimer(signal.ITIMER_PROF, cpu_s)
-        return reply, renews
-
-    def remember(sha: bytes, bytecode: bytes) -> None:
-        if len(bytecode) <= CACHED_BYTES_MAX:
-            bytecodes[sha] = bytecode
-        if len(bytecodes) > CACHED_MAX:
-            del bytecodes[next(iter(bytecodes))]
+    session = Session(cpu_s)
 
     def convert(value: Any, null: Any = None) -> tuple[bool, Any]:
         """Encode JSON or, given the value that stands for null, decode it."""
@@ -145,23 +249,23 @@ def serve(instructions_max: int, bytes_max: int, cpu_s: float) -> None:
             return False, str(error).encode()
 
     run = lua.execute(
-        Path(__file__).with_name("sandbox.lua").read_bytes(), call, convert,
+        Path(__file__).with_name("sandbox.lua").read_bytes(), session.call, convert,
         lambda text: hashlib.sha1(text, usedforsecurity=False).hexdigest().encode(),
-        lambda: abort(f"it ran more than {instructions_max:,} instructions"),
-        lambda: abort(no_memory), instructions_max, bytes_max, int.from_bytes(os.urandom(3)),
-        Path(__file__).with_name("libraries.lua").read_bytes(), read_number, write_float,
-        operator.and_, bytecodes.get, remember,
+        lambda: session.abort(f"it ran more than {instructions_max:,} instructions"),
+        lambda: session.abort(no_memory), instructions_max, bytes_max,
+        int.from_bytes(os.urandom(3)), Path(__file__).with_name("libraries.lua").read_bytes(),
+        read_number, write_float, operator.and_, session.recall, session.remember,
     )  # fmt: skip
     while True:
-        sha, code, load, keys, arguments, protocol = receive()
-        signal.setitimer(signal.ITIMER_PROF, cpu_s)  # the signal ends the process
+        sha, code, load, keys, arguments, protocol, may_defer = receive()
+        session.begin(may_defer)
         try:
             tables = lua.table_from(keys), lua.table_from(arguments)
             compiled, reply = run(sha, code, load, *tables, protocol == 1)
         except MemoryError:
-            abort(no_memory)
+            session.abort(no_memory)
         signal.setitimer(signal.ITIMER_PROF, 0)
-        send("done" if compiled else "invalid", reply)
+        session.send("done" if compiled else "invalid", reply)
 
 
 def main() -> None:

@@ -130,7 +130,9 @@ end
 
 -- The library -------------------------------------------------------------------------------------
 
-local function command(...)
+-- `source_line` is that of the call in the script, or nil. `call` returns no reply if it has deferred
+-- the command.
+local function command(source_line, ...)
   local arguments, total = { ... }, select("#", ...)
   if total == 0 then return { err = "ERR Please specify at least one argument for this redis lib call" } end
   for index = 1, total do
@@ -141,9 +143,10 @@ local function command(...)
       return { err = "ERR Lua redis lib command arguments must be strings or integers" }
     end
   end
-  local reply, renews = call(unpack(arguments))
+  local reply, renews = call(source_line, unpack(arguments))
   if renews then left = instructions_max end
-  return (parse(reply, 1))
+  if reply == false then error("the script is being run again") end
+  return reply and (parse(reply, 1))
 end
 
 local library = {
@@ -166,9 +169,10 @@ local library = {
     decode = function(text) return unwrap(convert_json(text .. "", null)) end,
   },
   redis = {
-    pcall = command,
+    pcall = function(...) return command(nil, ...) end,
     call = function(...)
-      local reply = command(...)
+      local caller = debug.getinfo(2, "Sl")
+      local reply = command(caller and caller.source == SOURCE and caller.currentline or nil, ...)
       if field(reply, "err", "string") then error(reply) end
       return reply
     end,

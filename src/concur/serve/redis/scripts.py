@@ -21,7 +21,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import islice
+from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -38,7 +38,7 @@ from concur.machines.redis.unlimited import Exemption
 from concur.messages import encode
 from concur.serve.pipeline import reservations
 from concur.serve.pipeline.reservations import RENEW_S, Reservation, Reservations, update_command
-from concur.serve.redis.attempts import KEYS_MAX, Attempt
+from concur.serve.redis.attempts import KEYS_MAX, Attempt, Terms
 from concur.serve.redis.jobs import Job as Job
 from concur.serve.redis.jobs import answer, in_slices, long_exec, may_grow
 from concur.serve.redis.jobs import needs_job as needs_job
@@ -63,7 +63,12 @@ RETRY_S_MAX, LOSSES_MAX = 10.0, 20
 the turns of other gateways is not a loss, so contention among scripts only delays it.
 """
 
-RESERVE_LOSSES, RESERVE_ALL_LOSSES, RESERVED_KEYS_MAX = 2, 8, 4096
+CLAIM_FAILURES = 2
+"""Failed commits after which a script claims its keys. A claim makes the scripts of other gateways
+fail, so if each failure brought a claim, a single conflict would keep all gateways taking turns.
+"""
+
+RESERVE_LOSSES, RESERVE_ALL_LOSSES, RESERVED_KEYS_MAX = 4, 8, 4096
 """Lost races after which a script reserves the first of its keys, and after which all keys, since
 it may count the keys or choose others each time.
 """
@@ -128,6 +133,7 @@ class ScriptRunner:
         self._starving: Job | None = None  # the job that this gateway's reservation is for
         self._reservation: Reservation | None = None
         self._is_renewing = False
+        self._may_have_claim = False
 
     def has_reservations(self) -> bool:
         """Return whether a script of any gateway has reserved keys."""
@@ -252,17 +258,15 @@ class ScriptRunner:
     async def _wait_for_turn(self) -> None:
         """Watch the local replica for the end of the claims ahead, which costs no log entries."""
         deadline = env.monotonic() + BLOCKED_S_MAX
+        wanted = {key for job in self._waiting if job.blocked for key in _checksums(job.blocked)}
         await self._catch_up(env.monotonic() + CATCH_UP_S)
         while True:
             await asyncio.sleep(BLOCKED_S)
             if not (self._all_blocked() and self._gateway.follow()) or env.monotonic() > deadline:
                 return
             claims = self._gateway.state().shared.claims
-            place = next((at for at, one in enumerate(claims) if one.owner == self._owner), None)
-            if place is None:
-                return
-            wanted = set(claims[place].keys)
-            if all(wanted.isdisjoint(one.keys) for one in claims[:place]):
+            ahead = takewhile(lambda one: one.owner != self._owner, claims)
+            if all(wanted.isdisjoint(one.keys) for one in ahead):
                 break
         self._fresh = ()
         for job in self._waiting:  # the gateways ahead have changed what these attempts read
@@ -280,6 +284,8 @@ class ScriptRunner:
     async def _evaluate(self, state: Keyspace, began: float, full: str) -> list[Attempt]:
         attempts: list[Attempt] = []
         size, used, limit_s = 0, 0.0, max(ROUND_S, 2 * self._commit_s)
+        terms = Terms.of(self._gateway)
+        self.lua.begin_round()
         while self._waiting and size < ROUND_BYTES and used < ROUND_BUDGET:
             job, start = self._waiting.popleft(), env.monotonic()
             attempt, job.blocked = job.blocked, None
@@ -292,7 +298,7 @@ class ScriptRunner:
                     await self._run_long(job)
                 break
             if attempt is None:
-                attempt = Attempt(job, state, job.log_full or full)
+                attempt = Attempt(job, state, terms, job.log_full or full)
                 try:
                     await attempt.evaluate(self.lua)
                 except Refused as exc:
@@ -349,17 +355,24 @@ class ScriptRunner:
         result = _MACHINE.decode_result(data) if executed else data
         return error_reply(result) if type(result) is MachineError else result
 
+    def _claim_s(self, attempts: list[Attempt]) -> float:
+        """Return for how long a commit claims the keys of failed attempts, or 0 for no claim."""
+        is_due = any(each.costly or each.job.failures >= CLAIM_FAILURES for each in attempts)
+        if not (is_due or self._may_have_claim):  # only a commit that may claim ends a claim
+            return 0
+        return min(max(CLAIM_ROUNDS * self._round_s, CLAIM_S_MIN), CLAIM_S_MAX)
+
     async def _commit(self, attempts: list[Attempt], state: Keyspace) -> Sequence[bytes]:
         """Commit `attempts` on `state`, answer or requeue their jobs, and return fresh values."""
         most = self._gateway.limits.request.request_bytes_max
         is_long = any(a.budget.used > KEYS_MAX / m.WRITTEN_MAX or a.size > most for a in attempts)
-        # A first attempt that only reads needs no log entry. A retry needs a claim and a tick.
+        # A first attempt that only reads needs no log entry. A retry needs a tick.
         writes = is_long or any(
             each.job.deadline is not None
             or not is_read_only(_MACHINE, [body for body, _ in each.calls])
             for each in attempts
         )
-        claim_s = min(max(CLAIM_ROUNDS * self._round_s, CLAIM_S_MIN), CLAIM_S_MAX) if writes else 0
+        claim_s = self._claim_s(attempts) if writes else 0
         calls: Any = [
             (a.job.transaction.guards, await in_slices(pack(a.calls)) if is_long else a.calls)
             for a in attempts
@@ -371,6 +384,8 @@ class ScriptRunner:
         sent = env.monotonic()
         result = await self._execute(command, writes)
         self._commit_s = env.monotonic() - sent
+        if claim_s:
+            self._may_have_claim = type(result) is bytes or bool in map(type, result[0])
         if type(result) is bytes:
             for attempt in attempts:
                 attempt.job.connection.finish_job(result)
@@ -394,17 +409,22 @@ class ScriptRunner:
         return tuple(fresh)
 
 
-def _note_keys(attempt: Attempt) -> None:
+def _checksums(attempt: Attempt) -> Iterator[int]:
+    """Return the checksums of the first keys that `attempt` uses."""
     keys = transactions.accessed(_MACHINE, attempt.calls[:RESERVED_KEYS_MAX])
-    room = RESERVED_KEYS_MAX - len(attempt.job.wanted)
-    attempt.job.wanted.update([transactions.checksum(*key) for key in islice(keys, room)])
+    return (transactions.checksum(*key) for key in islice(keys, RESERVED_KEYS_MAX))
+
+
+def _note_keys(attempt: Attempt) -> None:
+    wanted = attempt.job.wanted
+    wanted.update(islice(_checksums(attempt), RESERVED_KEYS_MAX - len(wanted)))
 
 
 async def _settle(attempt: Attempt, outcome: Any) -> bool:
     """Answer the job of `attempt`, or return True if it has to be retried."""
     job = attempt.job
     if type(outcome) is not bool:
-        await in_slices(answer(job, attempt.parts, outcome))
+        await in_slices(answer(job, attempt.parts, attempt.results_for_parts(outcome)))
         return False
     if outcome is False and job.repeats >= REPEATS_MAX:
         reply = error(
@@ -412,6 +432,7 @@ async def _settle(attempt: Attempt, outcome: Any) -> bool:
             "voter; send it to a voter"
         )
     else:
+        job.failures += 1
         job.deadline = job.deadline or env.monotonic() + RETRY_S_MAX
         if not attempt.waited and (attempt.costly or not outcome):
             job.losses += COSTLY_LOSSES if attempt.costly else 1
