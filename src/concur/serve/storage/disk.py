@@ -59,6 +59,9 @@ SPARE_FILES = 2
 others, and a node must stop if its journal cannot create the next segment.
 """
 
+_NO_ACCESS_TIME: int = getattr(os, "O_NOATIME", 0)
+"""Without it, each `is_in_place` may change the inode, which the next sync must then write too."""
+
 _FULL_SYNC: int | None = None
 with contextlib.suppress(ImportError):  # the simulator imports this module, also on Windows
     import fcntl
@@ -235,7 +238,7 @@ class Disk:
 
     def create(self, name: str) -> int:
         """Create a new, empty file and return a descriptor for writing to it."""
-        flags = os.O_RDWR | os.O_CREAT | os.O_EXCL
+        flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | _NO_ACCESS_TIME
         file = self.reserve.cover(self._open_file, self.directory / name, flags)
         self._inodes[file] = Inode(self.directory, file)
         return file
