@@ -16,6 +16,7 @@ from concur.messages import Command
 from concur.protocols.raft.configuration import Configuration
 from concur.protocols.raft.messages import Entry
 from concur.protocols.raft.replica import Replica
+from concur.serve.storage import outlines
 from concur.serve.storage.copies import doubled, has_damaged_copy
 from concur.serve.storage.disk import Damaged, Disk
 from concur.serve.storage.identity import Identity
@@ -33,8 +34,9 @@ def opened(directory, **how):
     return closing(Store.open(directory, identity, {"r1": Replica}, machine("kv"), **how))
 
 
-def write(directory, **how):
+def write(directory, postpone=lambda work: work(), **how):
     with opened(directory, initialise=True, **how) as store:
+        store.journal.postpone = postpone
         for at, entry in enumerate(ENTRIES):
             fields = {"term": at + 1, "voted_for": f"r{at}", "log": LogDelta(None, at, (entry,))}
             store.append("r1", Persist(tuple(Change("", *each) for each in fields.items())))
@@ -70,6 +72,23 @@ def test_damage_anywhere_costs_only_the_commands_in_it(tmp_path, layout, size, l
             overwrite(copy / journal.name, at, bytes(size))
             assert len(lost(copy)) <= lost_max
             shutil.rmtree(copy)
+
+
+@pytest.mark.parametrize("postponed_bytes_max", [0, 1000, 1 << 20])
+@pytest.mark.parametrize("segment_bytes_max", [16_000, 1 << 26])
+def test_postponing_changes_no_outline(
+    tmp_path, monkeypatch, postponed_bytes_max, segment_bytes_max
+):
+    def written(name, **how):
+        write(tmp_path / name, segment_bytes_max=segment_bytes_max, wall_s=lambda: 7, **how)
+        return [path.read_bytes() for path in sorted((tmp_path / name).glob("outline-*"))]
+
+    expected, late = written("at once"), []
+    monkeypatch.setattr(outlines, "POSTPONED_BYTES_MAX", postponed_bytes_max)
+    assert written("late", postpone=late.append) == expected
+    assert len(late) == len(ENTRIES)
+    for work in late:
+        work()  # the store is closed by now
 
 
 @pytest.mark.parametrize("sector", [BLANK, bytes(512)], ids=["blank", "zeroed"])

@@ -89,8 +89,6 @@ _item = outlines.ITEM_HEADER
 _pack_item = _item.pack
 
 _Saved = tuple[str, str, int]
-_Part = tuple[int, bytes, str, Persist | None]
-"""The kind and body of an item, with the slot and the contents of a record."""
 _decode_saved = msgspec.msgpack.Decoder(_Saved).decode
 
 
@@ -145,18 +143,21 @@ class Journal:
         self.incarnation = 0  # of the process that wrote, or writes, the outlines
         self.damage: dict[str, str] = {}  # the first in each segment that `recover` has rebuilt
         self.is_under_repair = False  # the latest checkpoint has placeholders
+        self.postpone: Callable[[Callable[[], None]], object] = lambda work: work()
+        """Runs work that follows a sync, and for which no acknowledgement has to wait."""
         self._markers = {
             encode_record(place, Persist((Change("", "under_repair", True),)))
             for place in fields.repairable
         }
         self._outlines: outlines.Writer | None = None
-        self._outline: list[outlines.Item] = []  # of the pending group
+        self._outline = outlines.Outline(fields.repairable)  # of the pending group
+        self._unwritten: tuple[int, outlines.Outline] | None = None  # of the last synced group
         self._hash = xxh3_64()  # of the open segment, up to `_at`
         self._previous: dict[str, tuple[int, int]] = {}  # needed until the checkpoint is complete
         self._key = crc32(f"{identity.cluster}\0{identity.node}".encode())
         self._items: list[bytes] = []  # the pending group: header, body, header, body, ...
         self._captured: tuple[dict[str, Image], dict[tuple[str, str], int]] | None = None
-        self._checkpoint: Iterator[_Part] | None = None
+        self._checkpoint: Iterator[outlines.Part] | None = None
         self._checkpoint_bytes = 0
         self._full = False
         self._file = -1
@@ -394,12 +395,8 @@ class Journal:
     def _add(self, kind: int, data: bytes, place: str = "", persist: Persist | None = None) -> None:
         """Add an item to the pending group, and to its outline."""
         self._items += (_pack_item(len(data), kind), data)
-        if repairable := self.fields.repairable:
-            if persist is not None and place in repairable:
-                outline, sizes = outlines.outline_record(place, persist, repairable[place].outline)
-            else:
-                outline, sizes = data, []
-            self._outline.append((kind, len(data), outline, sizes))
+        if self.fields.repairable:
+            self._outline.add((kind, data, place, persist))
 
     def sync(self) -> None:
         """Write and sync the pending group. After one SyncFailed, every later call raises it."""
@@ -463,12 +460,20 @@ class Journal:
 
     def written_files(self) -> dict[str, tuple[int, int]]:
         """Return the size and the XXH3 hash of what was written to each file in use, by name."""
+        self._write_outline()
         files = self._previous | {self._name: (self._at, self._hash.intdigest())}
         if writer := self._outlines:
             files[writer.name] = writer.size, writer.hash.intdigest()
         return files
 
+    def _write_outline(self) -> None:
+        """Write the outline of the last synced group, unless that has been done."""
+        if self._unwritten is not None and self._outlines is not None:
+            (at, outline), self._unwritten = self._unwritten, None
+            self._outlines.add(at, outline.items())
+
     def _end_outlines(self) -> None:
+        self._write_outline()
         writer, self._outlines = self._outlines, None
         if writer is not None:
             if not self.failed:
@@ -500,7 +505,7 @@ class Journal:
         """Take the pending items before the first pause, and make them durable as one group."""
         is_large = self.pending_bytes > PIECE_BYTES
         items, self._items, self.dirty, self.pending_bytes = self._items, [], False, 0
-        outline, self._outline = self._outline, []
+        outline, self._outline = self._outline, outlines.Outline(self.fields.repairable)
         disk, at = self.disk, self._at
         seed = checksum_seed(self._key, self._number, self.groups - self._first, at)
         group = (yield from seal_steps(items, seed)) if is_large else seal(items, seed)
@@ -519,7 +524,9 @@ class Journal:
         self.groups += 1
         self._hash.update(group)
         if self._outlines is not None:
-            self._outlines.add(at, outline)
+            self._write_outline()
+            self._unwritten = at, outline
+            self.postpone(self._write_outline)
 
     def _reserve(self, file: int, size: int, end: int) -> int:
         """Extend a file of `size` bytes beyond `end` with blank sectors. Return its new size."""
@@ -568,7 +575,7 @@ class Journal:
         if self.fields.repairable:
             seed = self._outline_seed(self._number)
             self._outlines = outlines.Writer(self.disk, self._number, seed)
-            self._outline.insert(0, (_HEAD, len(head), head, []))
+            self._outline.prepend(_HEAD, head)
         if self.is_under_repair:
             self._add(_CHECKPOINT_STATE, min(self._markers))
         self._checkpoint, self._captured = _checkpoint_items(*self._captured), None
@@ -615,7 +622,7 @@ def _segment_name(number: int) -> str:
 
 def _checkpoint_items(
     images: dict[str, Image], saved: dict[tuple[str, str], int]
-) -> Iterator[_Part]:
+) -> Iterator[outlines.Part]:
     for place, image in images.items():
         for persist, data in encode_state(place, image):
             yield _CHECKPOINT_STATE, data, place, persist

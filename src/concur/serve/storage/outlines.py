@@ -7,6 +7,7 @@ The term, the vote, the configurations and each entry's identity thus exist in t
 The file is never synced, so a power loss may take any of the latest outlines. Nothing is concluded
 from a missing one: damage to its group cannot be repaired. One that exists proves that its group
 was synced, and is no torn write. A frame with nil for items marks the end of the segment.
+Acknowledgements therefore need not wait for an outline, and a server writes it right after them.
 
 A frame is `_MAGIC`, a length, a checksum, and the group's offset and items in MessagePack. The
 checksum covers the incarnation too, because a release without outlines leaves stale files behind.
@@ -14,7 +15,7 @@ checksum covers the incarnation too, because a release without outlines leaves s
 
 import re
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 from zlib import crc32
@@ -25,11 +26,18 @@ from xxhash import xxh3_64
 from concur.effects import Change, Persist
 from concur.logs import LogDelta
 from concur.messages import encode
+from concur.parts.recovery import Repairable
 from concur.serve.storage.disk import SECTOR_BYTES, Disk
 from concur.serve.storage.sectors import BLANK, CONTENT_BYTES, _intact, _written
 
 Item = tuple[int, int, bytes, list[int]]
 """An item's kind, size and outline, and the sizes of its entries if it ends with several."""
+
+Part = tuple[int, bytes, str, Persist | None]
+"""The kind and body of an item, with the slot and the contents of a record."""
+
+POSTPONED_BYTES_MAX = 256 << 10
+"""Items beyond this size are outlined as they come, so that a large group causes no long pause."""
 
 STRAYS_MAX = 256
 """The most damaged sectors after the end of a segment that `may_go_on` examines."""
@@ -57,6 +65,36 @@ def outline_record(
             delta = LogDelta(delta.base, delta.keep, tuple(map(outline, entries)))
         changes.append(Change(change.path, change.field, delta))
     return encode((place, changes)), [*map(len, map(encode, entries))] if len(entries) > 1 else []
+
+
+class Outline:
+    """The outline of one group. Most of it is computed only by `items`, after the group's sync."""
+
+    def __init__(self, repairable: Mapping[str, type[Repairable[Any]]]) -> None:
+        self._repairable = repairable
+        self._items: list[Item] = []
+        self._postponed: list[Part] = []
+        self._postponed_bytes = 0
+
+    def add(self, part: Part) -> None:
+        self._postponed.append(part)
+        self._postponed_bytes += len(part[1])
+        if self._postponed_bytes > POSTPONED_BYTES_MAX:
+            self.items()
+
+    def prepend(self, kind: int, data: bytes) -> None:
+        """Put an item that is not a record before all others."""
+        self._items.insert(0, (kind, len(data), data, []))
+
+    def items(self) -> list[Item]:
+        for kind, data, place, persist in self._postponed:
+            if persist is not None and place in self._repairable:
+                outline, sizes = outline_record(place, persist, self._repairable[place].outline)
+            else:
+                outline, sizes = data, []
+            self._items.append((kind, len(data), outline, sizes))
+        self._postponed, self._postponed_bytes = [], 0
+        return self._items
 
 
 class Writer:
