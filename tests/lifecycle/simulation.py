@@ -191,6 +191,8 @@ class _Worker:
         if call and delay_s:
             self._timer = self._process.call_later(delay_s, self._on_due)
 
+    begin_now = begin
+
     def _on_due(self):
         self._timer = None
         self._wake()

@@ -3,7 +3,8 @@
 A pure machine's outcome depends only on the state and the command, so it can be computed at any
 time. The replica then executes the command in an ordinary step, in which `Batch.run` finds the
 outcome here. The states in between exist only inside a generator, where nothing can read them. An
-outcome that was computed for another state or command is never used.
+outcome that was computed for another state or command is never used. So a leader can also begin
+before the entry is committed, while it waits for the disks (`anticipate`).
 """
 
 from collections import deque
@@ -15,6 +16,9 @@ from concur.machines.base import Machine, run_steps
 
 Outcome = tuple[Any, bytes]
 """What `Machine.run` returns."""
+
+_Entry = tuple[Any, list[bytes], Steps[Any]]
+"""A state, the bodies that run in it, and the work of running them."""
 
 SLICES_MAX = 6000
 """Slices, a minute's worth, after which work no longer pauses. If it never ends, the replica then
@@ -28,7 +32,8 @@ class Lookahead:
     def __init__(self, machine: Machine[Any, Any], clock: Callable[[], float]) -> None:
         self._machine, self._clock = machine, clock
         self._until_s = 0.0
-        self._entry: tuple[Any, list[bytes], Steps[Any]] | None = None  # state, bodies, work
+        self._entry: _Entry | None = None
+        self._anticipated: _Entry | None = None
         self._read: tuple[object, Steps[Outcome]] | None = None  # request, work
         self._known: deque[tuple[Any, bytes, Outcome]] = deque()  # state, body, their outcome
         self.paused_read: object = None
@@ -39,15 +44,26 @@ class Lookahead:
 
     def prepare_entry(self, state: Any, bodies: list[bytes]) -> bool:
         """Go on running `bodies` in order from `state`. Return whether their outcomes are known."""
-        begun_state, begun_bodies, steps = self._entry or (None, None, None)
-        if steps is None or begun_state is not state or begun_bodies != bodies:
-            steps = self._sliced(self._run_all(state, bodies))
+        steps = self._steps_for(self._anticipated or self._entry, state, bodies)
+        self._anticipated = None
         if (known := advance(steps)) is None:
             self._entry = state, bodies, steps
             return False
         self._entry = None
         self._known = known
         return True
+
+    def anticipate(self, state: Any, bodies: list[bytes]) -> None:
+        """Do one slice of the work of a later `prepare_entry`, which may never come."""
+        self.begin_slice()
+        steps = self._steps_for(self._anticipated, state, bodies)
+        if (known := advance(steps)) is not None:
+            steps = _returning(known)
+        self._anticipated = state, bodies, steps
+
+    def abandon_anticipated(self) -> None:
+        """Free the states that `anticipate` holds."""
+        self._anticipated = None
 
     def prepare_read(self, state: Any, body: bytes, read: object) -> bool:
         """Like `prepare_entry`, for the request `read`, which the replica may answer now.
@@ -82,6 +98,11 @@ class Lookahead:
                 return outcome
         return None
 
+    def _steps_for(self, begun: _Entry | None, state: Any, bodies: list[bytes]) -> Steps[Any]:
+        if begun is not None and begun[0] is state and begun[1] == bodies:
+            return begun[2]
+        return self._sliced(self._run_all(state, bodies))
+
     def _run_all(self, state: Any, bodies: list[bytes]) -> Steps[Any]:
         known: deque[tuple[Any, bytes, Outcome]] = deque()
         for body in bodies:
@@ -101,3 +122,8 @@ class Lookahead:
         except StopIteration as end:
             return end.value
         return finish(steps)
+
+
+def _returning(result: Any) -> Steps[Any]:
+    yield from ()
+    return result

@@ -16,13 +16,13 @@ changes.
 """
 
 from abc import abstractmethod
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from concur.effects import Timer
 from concur.machines.batch import Batch
 from concur.machines.lookahead import Lookahead
 from concur.messages import Command
-from concur.node import on
+from concur.node import Node, on
 from concur.parts.client import Reply
 from concur.parts.parameters import L
 from concur.parts.reads import PendingRead, QuorumReads
@@ -116,6 +116,10 @@ class SlicedExecution(Execution[L]):
         bodies = self.sessions.bodies_to_run(self.upcoming_commands())
         return not bodies or ahead.prepare_entry(self.machine_state, bodies)
 
+    def _has_proposed_next(self) -> bool:
+        """Return whether this replica has proposed the entry after `committed`, and holds it."""
+        return False
+
     def _prepare_read(self, read: PendingRead, is_first: bool) -> bool:
         if (ahead := self._lookahead()) is None or not self.slices_entries():
             return True
@@ -154,3 +158,34 @@ class SlicedExecution(Execution[L]):
                 self.serve_reads()
             else:
                 ahead.abandon_read()
+
+
+class Anticipation:
+    """Computes the outcome of a leader's next entry before it commits, between a server's steps.
+
+    No field changes, and `Lookahead` uses the outcome only for the same state and commands.
+    """
+
+    def __init__(self, replica: SlicedExecution[Any], ahead: Lookahead) -> None:
+        self._replica, self._ahead = replica, ahead
+
+    @classmethod
+    def of(cls, replica: Node[Any]) -> "Anticipation | None":
+        """Return the anticipation for `replica`, or None if its machine or protocol has none."""
+        if isinstance(replica, SlicedExecution) and (ahead := replica._lookahead()):
+            return cls(replica, ahead)
+        return None
+
+    def is_due(self) -> bool:
+        """Return whether the next entry to execute is the replica's own, and not yet committed."""
+        return not self._replica.execute_target and self._replica._has_proposed_next()
+
+    def run(self) -> None:
+        """Compute for at most one slice. Call it only if `is_due`."""
+        replica = self._replica
+        bodies = replica.sessions.bodies_to_run(replica.upcoming_commands())
+        self._ahead.anticipate(replica.machine_state, bodies)
+
+    def abandon(self) -> None:
+        """Free the outcome of an entry that has lost its turn, with the states that it holds."""
+        self._ahead.abandon_anticipated()

@@ -643,6 +643,9 @@ class Replica(
     def upcoming_commands(self) -> tuple[Command, ...]:
         return self.votes[self.committed + 1].value
 
+    def _has_proposed_next(self) -> bool:
+        return self.committed + 1 in self.proposals and self.committed + 1 in self.votes
+
     def execute_next(self) -> int:
         slot = self.committed + 1
         value = self.votes[slot].value

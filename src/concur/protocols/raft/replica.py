@@ -951,6 +951,9 @@ class Replica(
     def upcoming_commands(self) -> tuple[Command, ...]:
         return self.log[self.committed + 1].commands
 
+    def _has_proposed_next(self) -> bool:
+        return self.committed + 1 in self.waiting_clients
+
     def execute_next(self) -> int:
         """Execute the next committed entry, reply to its clients, and return its size in bytes."""
         index = self.committed + 1

@@ -5,7 +5,8 @@ follow it, runs on the event loop, and only then does the replica receive `Synce
 is prepared over several turns: the thread would wait for the GIL after each of its many writes.
 
 While syncs are fast, the event loop waits for each, so a turn still ends with its acknowledgements.
-It waits for at most `WAIT_S`, because no history of fast syncs rules out a slow one.
+It waits for at most `WAIT_S`, because no history of fast syncs rules out a slow one. A leader first
+uses the time to compute the outcome of its next entry (`concur.parts.execution.Anticipation`).
 
 The hand-over to the thread still delays every write. So a busy replica with a fast disk syncs in
 line if a slow sync there could not cause an election: if it is alone, or one of a minority of
@@ -15,11 +16,12 @@ A replica whose disk is stuck, or too far behind, is cut off from other processe
 ends. It then takes on no more data, and if it leads, it is replaced as in a partition.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 
 from concur.effects import Synced
+from concur.parts.execution import Anticipation
 from concur.runtime.durable import FAST_SYNC_NS, STUCK_SYNC_NS
 from concur.serve.interfaces import Core
 from concur.serve.ops.findings import Finding
@@ -63,6 +65,8 @@ class Syncer(Service):
             self._is_active = True
             self._worker = env.worker(partial(self._resume_quietly, 0))
             self._store.finish_steps = partial(self._resume, FOREVER)
+            self._store.journal.postpone = self._host.loop.call_soon
+            self._anticipation = Anticipation.of(self._slot.node)
             self._write_behind()
 
     def stop(self) -> None:
@@ -175,13 +179,26 @@ class Syncer(Service):
                     error = None
                     continue
                 wait_s = 0
-            self._worker.begin(call)
+            if call is pause or wait_s == FOREVER:
+                self._worker.begin(call)
+            else:
+                self._begin_and_anticipate(call)
             if not self._worker.wait(wait_s):
                 self._running = steps
                 return False
             error = self._worker.error
         self._slot.isolated = self._is_cut_off
         return True
+
+    def _begin_and_anticipate(self, call: Callable[[], object]) -> None:
+        anticipation = self._anticipation
+        if anticipation is not None and anticipation.is_due():
+            self._worker.begin_now(call)
+            anticipation.run()
+        else:
+            self._worker.begin(call)
+            if anticipation is not None:
+                anticipation.abandon()
 
     def _resume(self, wait_s: float) -> None:
         """Continue the running steps. A failure stops the host, even if the caller catches it."""

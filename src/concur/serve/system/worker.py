@@ -24,7 +24,9 @@ class Worker:
         self._calls: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
         self._ended = threading.Lock()
         self._ended.acquire()
-        self._wakes = False
+        self._started = threading.Lock()
+        self._started.acquire()
+        self._wakes = self._reports_start = False
         threading.Thread(target=self._run, name="concur-sync", daemon=True).start()
 
     def begin(self, call: Callable[[], object] | None) -> None:
@@ -32,6 +34,12 @@ class Worker:
         self.error = None
         self._wakes = False
         self._calls.put(call)
+
+    def begin_now(self, call: Callable[[], object]) -> None:
+        """Like `begin`, but return only once the thread runs. It needs the GIL to get that far."""
+        self._reports_start = True
+        self.begin(call)
+        self._started.acquire()
 
     def wait(self, timeout_s: float) -> bool:
         """Return whether the call ends within `timeout_s`, which may be `FOREVER`."""
@@ -42,6 +50,9 @@ class Worker:
 
     def _run(self) -> None:
         while call := self._calls.get():
+            if self._reports_start:
+                self._reports_start = False
+                self._started.release()
             try:
                 call()
             except Exception as error:
