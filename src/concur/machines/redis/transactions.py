@@ -213,15 +213,28 @@ class Budget:
             self._hidden += hidden_work(before, state, number, command)
             if self._hidden > scale * LONG_KEYS_MAX:
                 raise Refused(f"more than {LONG_KEYS_MAX} elements of work in a transaction")
-        self._bytes += len(result)
-        if self._bytes > scale * cmd.REPLY_LENGTH_MAX:
-            raise Refused(TOO_LONG)
+        self._add_result(result)
         if kind in VARIABLE:
-            self._charge(database(state, number), command, self._machine.decode_result(result))
+            self._charge_found(database(state, number), command, self._machine.decode_result(result))
             self._check_keys()
-        if self._elements > scale * self._elements_max and not use_exemption():
-            raise Refused(f"more than {self._elements_max} elements read in a transaction")
+        self._check_elements()
         return state, result
+
+    def charge(self, keys: int, result: bytes) -> None:
+        """Count a command that has been run elsewhere, and whose only work is its `keys`."""
+        self._keys += keys
+        self._check_keys()
+        self._add_result(result)
+        self._check_elements()
+
+    def _add_result(self, result: bytes) -> None:
+        self._bytes += len(result)
+        if self._bytes > self._scale * cmd.REPLY_LENGTH_MAX:
+            raise Refused(TOO_LONG)
+
+    def _check_elements(self) -> None:
+        if self._elements > self._scale * self._elements_max and not use_exemption():
+            raise Refused(f"more than {self._elements_max} elements read in a transaction")
 
     def _walk(self, command: Any, length: int) -> None:
         self._walks += 1
@@ -234,7 +247,7 @@ class Budget:
         if self._keys > self._scale * self._keys_max and not use_exemption():
             raise Refused(f"more than {self._keys_max} keys in a transaction")
 
-    def _charge(self, space: Keyspace, command: Any, found: Any) -> None:
+    def _charge_found(self, space: Keyspace, command: Any, found: Any) -> None:
         """Count the work that shows only in the result. That of level 2 must not change."""
         kind = type(command)
         count = len(found) if type(found) is tuple else found if type(found) is int else 0

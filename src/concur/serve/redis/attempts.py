@@ -8,7 +8,7 @@ would leave the store larger.
 import asyncio
 import re
 from collections.abc import Awaitable, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from itertools import compress
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
@@ -21,6 +21,7 @@ from concur.machines.redis.keyspace import Keyspace, database, key_counts, value
 from concur.machines.redis.quota import used_bytes
 from concur.machines.redis.transactions import MOVABLE, Budget, is_read_only, member
 from concur.machines.redis.unlimited import Exemption
+from concur.messages import encode
 from concur.serve.redis import parse
 from concur.serve.redis.blind_writes import probe_for
 from concur.serve.redis.commands import CommandSpec, in_database
@@ -40,9 +41,10 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-RENEWING_CALLS = 256
+RENEWING_CALLS, UNMEASURED_CALLS = 256, 32
 """A script's limits on instructions and time start again after so many calls that each leave the
-store smaller than it has been during the job. No loop can do that forever.
+store smaller than it has been during the job. No loop can do that forever. The first calls, which
+are all that most scripts make, are not measured.
 """
 
 CALLS_MAX, KEYS_MAX = 8_200, 12_500
@@ -70,6 +72,7 @@ scripts would otherwise grow the replicated state with each EVAL.
 
 _CALL_BYTES = 48  # what a call adds to a commit besides its command
 _MACHINE = Redis()
+_FOUND = encode(0), encode(1)  # the results of `_cache_check`
 _OOM_FLAGS = re.compile(rb"allow-oom|no-writes")
 _SHEBANG = re.compile(rb"#!lua(?: +flags=([a-z,-]*))? *(?=\r?\n)")
 
@@ -89,15 +92,19 @@ class Terms(NamedTuple):
 
     long: bool
     """Whether the cluster takes long transactions."""
+    bytes_max: int
+    """The limit on the commands of an attempt."""
     blind: bool
     """Whether writes may be blind (`concur.serve.redis.blind_writes`)."""
 
     @classmethod
     def of(cls, gateway: "Gateway") -> "Terms":
         """Return the present terms of `gateway`."""
+        long, limits = gateway.takes_long(), gateway.limits
+        bytes_max = limits.transaction_bytes_max if long else limits.request.request_bytes_max
         # Where room is short, a write must add no more than it was admitted for. A spare learns
         # the state only from conflicts.
-        return cls(gateway.takes_long(), gateway.room.is_ample and not gateway.is_spare)
+        return cls(long, bytes_max, gateway.room.is_ample and not gateway.is_spare)
 
 
 class Attempt:
@@ -112,7 +119,7 @@ class Attempt:
         self.parts: list[Part] = []
         self.budget = Budget(_MACHINE, keys_max=KEYS_MAX)
         self.exemption = Exemption()
-        self._least_bytes, self._shrinks = used_bytes(state), 0
+        self._least_bytes = self._shrinks = 0
         self.size = sum(len(body) + _CALL_BYTES for body, _ in job.transaction.guards)
         self.slow = self.costly = self.waited = False
         self._db = 0
@@ -163,8 +170,7 @@ class Attempt:
         cache = database(self.state, m.SCRIPTS)
         cached, source = value_at(cache, script.sha), script.source
         if source is None:
-            # The SHA-1 determines the source, which would count toward the bytes of the results.
-            await self._finish(self._call(in_database(m.SCRIPTS, m.Exists((script.sha,)))))
+            self._expect_cached(script.sha, cached is not None)
             if not isinstance(cached, bytes):
                 return error("NOSCRIPT No matching script. Please use EVAL.")
             source = cached
@@ -199,12 +205,27 @@ class Attempt:
                     why += "; each hash field or list element counts as a key"
             why += self.job.connection.gateway.scripts.advice() if type(exc) is Refused else ""
             return error(f"ERR the script was stopped and wrote nothing: {why}")
-        room = script.load or key_counts(cache)[0] < CACHED_MAX
-        if compiled and script.source is not None and room:
-            sha = script.sha
-            keep = m.Set(sha, source) if cached is None else m.Exists((sha,))
-            await self._finish(self._call(in_database(m.SCRIPTS, keep)))
+        if compiled and script.source is not None:
+            if cached is not None:
+                self._expect_cached(script.sha, True)
+            elif script.load or key_counts(cache)[0] < CACHED_MAX:
+                await self._finish(self._call(in_database(m.SCRIPTS, m.Set(script.sha, source))))
         return bulk(script.sha) if compiled and script.load else reply
+
+    def _expect_cached(self, sha: bytes, is_cached: bool) -> None:
+        """Record a check of the cache. The SHA-1 determines the source, so that is not read."""
+        body, result = _cache_check(sha), _FOUND[is_cached]
+        self._add_size(body)
+        if self._terms.long:
+            self.exemption.call(partial(self.budget.charge, 1, result))
+        else:
+            self.budget.charge(1, result)
+        self.calls.append((body, result))
+
+    def _add_size(self, body: bytes) -> None:
+        self.size += len(body) + _CALL_BYTES
+        if self.size > (most := self._terms.bytes_max):
+            raise Refused(f"more than {most} bytes of commands in a transaction")
 
     def _finish(self, steps: Steps[T]) -> Awaitable[T]:
         return in_slices(steps, self.exemption if self._terms.long else None)
@@ -236,9 +257,14 @@ class Attempt:
             reply = yield from self._command(read_only, args, args is not awaited)
             if args is not awaited and reply.startswith(b"-"):
                 return None, False
-            if self.state is not before and (size := used_bytes(self.state)) < self._least_bytes:
-                self._least_bytes, self._shrinks = size, self._shrinks + 1
+            if self._cost > UNMEASURED_CALLS and self.state is not before:
+                self._note_size()
         return reply, self._shrinks // RENEWING_CALLS > renewals
+
+    def _note_size(self) -> None:
+        self._least_bytes = self._least_bytes or used_bytes(self.before)
+        if (size := used_bytes(self.state)) < self._least_bytes:
+            self._least_bytes, self._shrinks = size, self._shrinks + 1
 
     def _make_blind(self, command: Any, result: bytes) -> None:
         """Check the last call by a probe instead of its result, if it has one."""
@@ -252,13 +278,7 @@ class Attempt:
 
     def _call(self, body: bytes, checked: bool = True, time_left: bool = False) -> Steps[bytes]:
         """Run and record a command. With `time_left`, the script sees an expiry time as a TTL."""
-        self.size += len(body) + _CALL_BYTES
-        limits = self.job.connection.gateway.limits
-        most = (
-            limits.transaction_bytes_max if self._terms.long else limits.request.request_bytes_max
-        )
-        if self.size > most:
-            raise Refused(f"more than {most} bytes of commands in a transaction")
+        self._add_size(body)
         self.state, result = yield from self.budget.run(self.state, body)
         command, expected = member(_MACHINE, body)[1], transactions.digest(result)
         if (ttl_ms := getattr(command, "ttl_ms", None)) is not None:
@@ -286,13 +306,14 @@ class Attempt:
             if read_only and (entry.name == "publish" or getattr(entry, "writes", False)):
                 raise CommandError("ERR Write commands are not allowed from read-only scripts.")
             if isinstance(entry, CommandSpec):
-                entry.check_key_lengths(args)
+                if sum(map(len, args)) > m.KEY_LENGTH_MAX:
+                    entry.check_key_lengths(args)
                 command, shape = entry.translate(args, _stopped_clock(self.state.now_ms))
                 if self._denial and entry.writes:
                     if _MACHINE.may_grow(command):
                         raise CommandError(OOM + self._denial)
                     self._denial = ""
-                if conn.gateway.scripts.may_roll_back():
+                if hasattr(command, "cursor") and conn.gateway.scripts.may_roll_back():
                     command = unexempted_scan(database(self.state, self._db), command)
                 body = in_database(self._db, command)
                 result = yield from self._call(body, time_left=entry.name in ("ttl", "pttl"))
@@ -313,6 +334,11 @@ class Attempt:
             raise CommandError("ERR This Redis command is not allowed from script")
         except CommandError as exc:
             return error(str(exc))
+
+
+@lru_cache(256)
+def _cache_check(sha: bytes) -> bytes:
+    return in_database(m.SCRIPTS, m.Exists((sha,)))
 
 
 def _data_bytes(state: Keyspace) -> int:

@@ -306,7 +306,7 @@ class ScriptRunner:
                     job.connection.finish_job(aborted_if_full(reply) if job.multi else reply)
                     continue
                 bodies = [body for body, _ in attempt.calls] if self._reserved.live() else ()
-                if await in_slices(self._yields(job, bodies)):
+                if bodies and await in_slices(self._yields(job, bodies)):
                     _note_keys(attempt)
                     continue
                 if await self._must_wait(attempt):
@@ -423,6 +423,9 @@ def _note_keys(attempt: Attempt) -> None:
 async def _settle(attempt: Attempt, outcome: Any) -> bool:
     """Answer the job of `attempt`, or return True if it has to be retried."""
     job = attempt.job
+    if type(outcome) is tuple and not job.multi and type(reply := attempt.parts[0]) is bytes:
+        job.connection.finish_job(reply)
+        return False
     if type(outcome) is not bool:
         await in_slices(answer(job, attempt.parts, attempt.results_for_parts(outcome)))
         return False
