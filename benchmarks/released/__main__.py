@@ -7,7 +7,8 @@ Compare a change with a release, not with the commit before it: small losses add
 
 The release is compiled once, in .released. Both run with the libraries of this environment, and
 take turns in each round. Clusters are three Raft nodes of `concur up`, with the load at the leader.
-The Redis loads need redis-benchmark. Use an idle machine.
+The Redis loads need redis-benchmark. The queues need node, and the modules of
+tests/serve/redis/queues/package.json in NODE_PATH. Use an idle machine.
 """
 
 import subprocess
@@ -21,9 +22,11 @@ from statistics import median
 from benchmarks.cluster.harness.processes import ClusterError, NotInstalled
 from benchmarks.common import Parser, Table, host_calibration
 from benchmarks.released.loads import LOADS, Checkout
+from benchmarks.released.queues import queue_loads
 
 ROOT = Path(__file__).parents[2]
 LATEST = "33d7cb8"
+GROUPS = LOADS | {"queues": queue_loads}
 TABLE = Table("per second:<20 | this:10,.0f | release:10,.0f | ratio:6.2f | range:>12")
 
 
@@ -57,7 +60,7 @@ def compare(name: str, rates: Mapping[Checkout, Callable[[], float]], rounds: in
 
 def main() -> None:
     parser = Parser(__doc__)
-    parser.names("only", LOADS)
+    parser.names("only", GROUPS)
     parser.add_argument("--release", default=LATEST, help=f"a commit or tag (default: {LATEST})")
     parser.number("--rounds", 5, "rounds", minimum=1)
     args = parser.parse_args()
@@ -67,14 +70,16 @@ def main() -> None:
             parser.error(f"{side.root} runs in pure Python; use make bench-released")
     print(host_calibration(ROOT))
     TABLE.heading()
-    for group in args.only or LOADS:
+    for group in args.only or GROUPS:
         try:
             with ExitStack() as stack:
-                loads = {side: stack.enter_context(LOADS[group](side)) for side in sides}
+                loads = {side: stack.enter_context(GROUPS[group](side)) for side in sides}
                 for name in loads[sides[0]]:
                     compare(name, {side: loads[side][name] for side in sides}, args.rounds)
         except (ClusterError, NotInstalled) as error:
-            raise SystemExit(f"error: {group}: {error}") from None
+            if isinstance(error, ClusterError) or args.only:
+                raise SystemExit(f"error: {group}: {error}") from None
+            print(f"{group}: skipped: {error}")
 
 
 if __name__ == "__main__":
