@@ -7,6 +7,7 @@ from concur.serve.redis.connection cimport RespConnection
 cdef class Gateway(Pipeline):
     cdef public bint is_holding
     cdef bint _reserved
+    cdef public object budget
 
     cdef _keys_for(self, Lane lane)
     @cython.locals(connection=RespConnection, bodies=list, keys=list, count=Py_ssize_t)
@@ -17,3 +18,5 @@ cdef class Gateway(Pipeline):
     cdef _fail(self, PendingBatch batch, outcome)
     @cython.locals(connection=RespConnection)
     cdef _put_back(self, PendingBatch batch, missing)
+    @cython.locals(connection=RespConnection)
+    cdef list _defer_large(self, PendingBatch batch, list results)

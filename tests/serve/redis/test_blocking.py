@@ -169,12 +169,11 @@ def test_a_client_that_stops_reading_before_its_pop_is_sent_holds_up_nobody(node
     first.connection.push(bytes(1 << 20))  # a published message
     node.run()
     assert second.received() == request("q", "x")
-    first.received()
     node.remote(push(b"q", b"y"))
     node.run()
     first.wire.read_all()
     node.pause(100)
-    assert first.received() == request("q", "y")
+    assert first.received() == bytes(1 << 20) + request("q", "y")
 
 
 def test_a_failed_pop_for_a_client_that_does_not_read_holds_up_nobody(node):
@@ -272,10 +271,11 @@ def test_a_list_that_leaves_and_returns_unchanged_is_served(node):
     [("blpop q 0", "rpush q x y"), ("xread block 0 streams q $", "xadd q * f v")],
 )
 def test_an_attempt_that_evicts_another_waiter_stalls_nobody(monkeypatch, waits, writes):
-    node = Node(monkeypatch, limits=Limits(held_bytes_max=100_000))
+    node = Node(monkeypatch)
     first, large, last = [node.blocked(*waits.split()) for _ in range(3)]
     first.send(request("ping"))
-    large.send(b"\n" * (100_000 - node.gateway.held - 10))
+    large.send(b"\n" * 50_000)
+    node.gateway.budget.limit = node.gateway.held + 10
     assert not large.wire.aborted
     node.client().ask(*writes.split())
     assert large.wire.aborted

@@ -17,7 +17,7 @@ from concur.serve.redis.commands import is_slow
 from concur.serve.redis.local import ENTRIES
 from concur.serve.redis.resp import RequestLimits
 from tests.scale import scaled
-from tests.serve.redis.gateways import Client, Rig, request
+from tests.serve.redis.gateways import Rig, request
 
 TIMED_OUT = Indefinite("no answer to 3 requests")
 REQUESTS = scaled(1000, 5000)
@@ -305,7 +305,8 @@ def test_no_batch_exceeds_the_leaders_size_limit(rig: Rig) -> None:
     while rig.submitted or rig.soon:
         rig.turn()
         sizes += [len(body) for body, _ in rig.submitted]
-        rig.execute()()
+        if rig.submitted:
+            rig.execute()()
     assert 8 << 20 < max(sizes) < COMMAND_BYTES_MAX
     assert [client.received().count(b"+OK") for client in clients] == [7, 4, 4, 4]
 
@@ -790,29 +791,6 @@ def test_too_many_connections_are_rejected() -> None:
     assert rig.client().ask("ping") == b"+PONG\r\n"
 
 
-def flood(client: Client, words: tuple[Any, ...], times: int) -> int:
-    """Send as long as the connection is read from; -> how often."""
-    for number in range(times):
-        if not client.wire.reading or client.wire.closing:
-            return number
-        client.send(request(*words))
-        client.rig.run()
-    return times
-
-
-def test_a_client_that_does_not_read_is_not_served_until_it_does() -> None:
-    rig = Rig(limits=Limits(output_low_bytes=10_000))
-    client, other = rig.client(), rig.client()
-    client.ask("set", "a", "x" * 1000)
-    client.wire.client_reads = False
-    assert 5 < flood(client, ("get", "a"), 1000) < 20
-    assert client.wire.unread < 20_000
-    assert other.ask("get", "b") == b"$-1\r\n"
-    client.wire.read_all()
-    assert client.wire.reading
-    assert client.ask("ping").endswith(b"+PONG\r\n")
-
-
 def test_a_client_with_too_many_unread_replies_is_disconnected() -> None:
     rig = Rig(limits=Limits(output_low_bytes=10_000, output_bytes_max=200_000))
     client = rig.client()
@@ -926,19 +904,6 @@ def test_accounted_bytes_approximate_the_memory_used(rig: Rig, sent: bytes) -> N
     finally:
         tracemalloc.stop()
     assert 0.5 * taken < rig.gateway.held - before < 2 * taken
-
-
-def test_the_largest_connection_is_evicted_over_the_memory_limit() -> None:
-    rig = Rig(limits=Limits(held_bytes_max=100_000))
-    clients = [rig.client() for _ in range(20)]
-    half = b"*3\r\n$3\r\nset\r\n$1\r\na\r\n$1000000\r\n"
-    clients[7].send(half + b"x" * 20_000)
-    for client in clients:
-        client.send(half if client is not clients[7] else b"")
-        client.send(b"x" * 5_000)
-    assert [client.wire.aborted for client in clients].index(True) == 7
-    assert sum(client.wire.aborted for client in clients) == 1
-    assert rig.gateway.held <= 100_000
 
 
 def test_an_unauthenticated_client_times_out() -> None:

@@ -11,6 +11,11 @@ example. The earlier request *stalls* the connection, which then parses nothing 
 pending requests are answered. A script or a blocking command stalls it too, and starts once those
 before it are answered.
 
+Most clients send a whole pipeline before they read a reply. So the connection goes on reading while
+its replies are unread, and keeps that input unparsed. It executes requests whenever the input
+outweighs the unread replies, and thus holds about twice the smaller of the two. The node's `Budget`
+decides whether it may hold more.
+
 In an outage, and after a failed command, `concur.serve.redis.outage` decides instead.
 """
 
@@ -24,7 +29,9 @@ from concur.machines.redis import COUNT_MAX, KEY_LENGTH_MAX, WRITTEN_MAX, Exec, 
 from concur.machines.redis.collections import length_at
 from concur.machines.redis.commands import LONG_COMMANDS_MAX, LONG_KEYS_MAX
 from concur.machines.redis.keyspace import database
+from concur.serve.net.budget import READ_BYTES, SMALL_BYTES
 from concur.serve.net.sockets import keep_alive, set_options
+from concur.serve.redis.chunks import PIECE_BYTES, Chunks
 from concur.serve.redis.commands import (
     CommandError,
     CommandSpec,
@@ -55,6 +62,9 @@ otherwise pass on megabytes from one socket before it runs a timer.
 REQUEST_BYTES = 100
 """Memory overhead of a pending request. It exceeds the body of a short pipelined request."""
 
+READING_REVIEWS = 4
+"""For so many of the budget's reviews after it last took replies, a client counts as reading."""
+
 KEEP_ALIVE = keep_alive(300)
 """TCP keep-alive as in Redis, which frees the connections of hosts that have disappeared."""
 
@@ -81,11 +91,13 @@ class RespConnection:
     """
 
     __slots__ = (
-        "_gateway", "_parser", "_transport", "authenticated", "backlog", "blocked", "bodies",
-        "busy", "bytes", "closing", "db", "failure", "has_written", "held", "id", "is_pipelined",
-        "job", "keys", "known", "known_taken", "name", "paused", "protocol", "readonly", "replies",
-        "resuming", "since_ms", "stalled", "subscribed", "timed", "transaction", "waiter",
-        "waiting", "watching", "writes",
+        "_gateway", "_has_unparsed", "_inbox", "_outbox", "_parser", "_reading_reviews",
+        "_transport", "authenticated", "awaits_room", "backlog", "blocked", "bodies", "busy",
+        "bytes", "bytes_taken", "closing", "congested", "db", "failure", "half_closed",
+        "has_written", "held", "id", "is_pipelined", "job", "keys", "known", "known_taken", "name",
+        "paused", "protocol", "readonly", "replies", "resuming", "since_ms", "stalled",
+        "subscribed", "timed", "transaction", "waiter", "waiting", "wants_room", "watching",
+        "writes",
     )  # fmt: skip
 
     def __init__(self, gateway: "Gateway", transport: Any = None) -> None:
@@ -111,12 +123,21 @@ class RespConnection:
         self.replies: list[Reply | bytes] = []
         self.keys: list[int] = []  # number of keys in each body, or an equivalent cost
         self.bytes = 0  # total size of `bodies`
+        self.bytes_taken = 0  # size of the commands in flight
         self.known = 0  # size of the replies that are already known
         self.known_taken = 0  # size of known replies that are part of a batch in flight
         self.writes = self.timed = False  # whether a pending command writes, or sets a TTL
         self.waiting = False  # queued for the gateway's next batch
         self.busy = False  # a segment is in flight
-        self.blocked = False  # the client is not reading its replies
+        self.congested = False  # the transport takes no more replies
+        self.blocked = False  # it is congested, and executing more would only add to its memory
+        self._inbox: Chunks | None = None  # input that the parser has not seen yet
+        self._outbox: Chunks | None = None  # replies that wait while it is congested
+        self._has_unparsed = False  # the parser has paused, and keeps the rest of its input
+        self._reading_reviews = 0
+        self.wants_room = 0  # the size of the next replies, if they need the budget's consent
+        self.awaits_room = False  # that consent is outstanding
+        self.half_closed = False  # the end of the input follows the backlog
         self.backlog = False  # received data is waiting to be parsed
         self.resuming = False  # parsing of that data has been scheduled
         self.paused = False  # reading from the socket is paused
@@ -124,7 +145,7 @@ class RespConnection:
         self.has_written = False  # a write or a script has run, at any time
         self.is_pipelined = False  # `waiter` arrived before the reply to what may be a write
         self.failure: bytes | None = None  # once a command has failed, the reply to all later ones
-        self.held = 0  # buffered bytes, as last reported to the gateway
+        self.held = 0  # buffered bytes, as last reported to the budget
 
     # --- called by the event loop ----------------------------------------------------------------
 
@@ -142,8 +163,9 @@ class RespConnection:
     def data_received(self, data: bytes) -> None:
         if self.closing:
             return
-        if self.stalled:
-            self._parser.hold(data)
+        if self.stalled or self.blocked or self.backlog:
+            self._inbox = self._inbox or Chunks()
+            self._inbox.append(data)
             self.backlog = True
             self.advance()
             return
@@ -156,9 +178,12 @@ class RespConnection:
                 return
             if self._handle_pipeline(data):
                 return
+        self._parse(data)
+
+    def _parse(self, data: bytes) -> None:
         try:
-            self.backlog = self._parser.feed(data, self._handle_request)
-            self.backlog |= len(data) > PARSED_BYTES_MAX
+            self.backlog = self._has_unparsed = self._parser.feed(data, self._handle_request)
+            self.backlog |= len(data) > PARSED_BYTES_MAX or self._inbox is not None
         except ProtocolError as exc:
             if not self.closing:
                 self.reject(f"ERR Protocol error: {exc}")
@@ -169,21 +194,25 @@ class RespConnection:
         """Answer pending requests before closing: `printf ... | nc` half-closes immediately."""
         if self.waiter is not None and self.waiter.queued:
             self.abort()  # the client may be gone, and then an element would be lost
-        self.finish()
+        self.half_closed = self.backlog and self.waiter is None
+        if not self.half_closed:
+            self.finish()
         return not self._transport.is_closing()
 
     def pause_writing(self) -> None:
-        self.blocked = True
-        self._pause_or_resume()
+        self.congested = True
+        self._enforce_limits()
 
     def resume_writing(self) -> None:
-        self.blocked = False
+        self.congested = self.blocked = False
+        self._reading_reviews = READING_REVIEWS
+        self._drain()
         self.advance()
 
     def connection_lost(self, exception: Exception | None) -> None:
         self.closing = True
         self.bodies, self.keys, self.replies, self.transaction = [], [], [], None
-        self.job = self.watching = None
+        self.job = self.watching = self._inbox = self._outbox = None
         self.bytes = self.known = self.known_taken = 0
         self._parser = Parser(PRE_AUTH_LIMITS)  # break a reference cycle (system/gc_tuning.py)
         self._gateway.forget(self)
@@ -376,9 +405,7 @@ class RespConnection:
     def push(self, message: bytes) -> None:
         """Send a published message at once, ahead of any pending replies."""
         if not self._transport.is_closing():
-            self._transport.write(message)
-            if self.blocked:
-                self._enforce_limits()
+            self._write(message)
 
     def _reject_large(self, message: str) -> None:
         if not self.closing:
@@ -400,8 +427,6 @@ class RespConnection:
     def fail(self, failure: bytes) -> None:
         """Answer all further commands with `failure`."""
         self.failure = failure
-        if not self.is_lost():  # errors are long, and a client may read none until it has sent all
-            self._transport.set_write_buffer_limits(high=self._gateway.limits.output_bytes_max)
 
     def refuse(self, failure: bytes) -> None:
         """Drop the pending commands, of which none is in flight, and answer each with `failure`."""
@@ -422,6 +447,8 @@ class RespConnection:
         known = b"".join([reply for reply in self.replies if type(reply) is bytes])
         self.bodies, self.keys, self.replies, self.closing = [], [], [], True
         if not self.is_lost():
+            while self._outbox is not None and self._outbox.size:
+                self._transport.write(self._outbox.pop())
             self._transport.write(known)
             self._transport.close()
         return True
@@ -447,9 +474,6 @@ class RespConnection:
         too_many |= t.size > limits.request.request_bytes_max
         if too_many and not t.is_long and self._gateway.takes_long():
             t.is_long = True
-            # Most clients read no reply until they have sent EXEC.
-            unread_max = limits.output_low_bytes + len(QUEUED) * LONG_COMMANDS_MAX
-            self._transport.set_write_buffer_limits(high=unread_max)
         if t.is_long:
             too_many = t.keys > LONG_KEYS_MAX or len(t.parts) >= LONG_COMMANDS_MAX
             too_many |= t.size > limits.transaction_bytes_max
@@ -473,8 +497,6 @@ class RespConnection:
         """Forget the open transaction, its SELECT commands, and the watched keys."""
         if self.transaction is not None:
             self.db = self.transaction.db
-            if self.transaction.is_long:
-                self._transport.set_write_buffer_limits(high=self._gateway.limits.output_low_bytes)
         self.transaction = self.watching = None
 
     def execute(self) -> None:
@@ -514,7 +536,7 @@ class RespConnection:
             count = _count_fitting(bodies, keys, keys_max, bytes_max)
         if count == len(bodies):
             self.bodies, self.keys, self.replies = [], [], []
-            self.bytes = 0
+            self.bytes_taken, self.bytes = self.bytes, 0
             self.known_taken, self.known = self.known, 0
             self.writes = self.timed = False
             return bodies, keys, replies
@@ -523,7 +545,8 @@ class RespConnection:
             left += type(replies[end]) is not bytes
             end += 1
         self.bodies, self.keys, self.replies = bodies[count:], keys[count:], replies[end:]
-        self.bytes = sum(map(len, self.bodies))
+        self.bytes_taken = sum(map(len, bodies[:count]))
+        self.bytes -= self.bytes_taken
         self.known_taken = sum(len(reply) for reply in replies[:end] if type(reply) is bytes)
         self.known -= self.known_taken  # replies inside transactions count until all is taken
         return bodies[:count], keys[:count], replies[:end]
@@ -545,9 +568,14 @@ class RespConnection:
     def deliver(self, data: bytes) -> None:
         """Write the replies to the segment in flight."""
         self.busy = False
-        self.known_taken = 0
+        self.known_taken = self.bytes_taken = 0
         if not self._transport.is_closing():
-            self._transport.write(data)
+            if self.wants_room and data:
+                self.wants_room, self.awaits_room = 0, False
+            if self.congested or len(data) > PIECE_BYTES:
+                self._write(data)
+            else:
+                self._transport.write(data)
             if (
                 self.replies
                 or self.held
@@ -558,6 +586,23 @@ class RespConnection:
             ):
                 self.advance()
 
+    def _write(self, data: bytes) -> None:
+        """Send `data`, in pieces if it is long: TLS does not report what it has passed on."""
+        if not self.congested and len(data) <= PIECE_BYTES:
+            self._transport.write(data)
+            return
+        self._outbox = self._outbox or Chunks()
+        self._outbox.append(data)
+        self._drain()
+        self._enforce_limits()
+
+    def _drain(self) -> None:
+        while self._outbox is not None and not (self.congested or self.is_lost()):
+            piece = self._outbox.pop()
+            if not self._outbox.size:
+                self._outbox = None
+            self._transport.write(piece)
+
     def advance(self) -> None:
         """Make progress after any state change: join a batch, write known replies, or close."""
         if self._transport.is_closing():
@@ -565,7 +610,11 @@ class RespConnection:
         is_held = False
         if self.failure is not None or (self._gateway.is_holding and self.id):
             is_held = self._gateway.outage.intercept(self)
-        if not (self.busy or self.blocked or is_held):
+        if self.congested or self.wants_room:
+            self._enforce_limits()
+            if self.is_lost():
+                return
+        if not (self.busy or self.blocked or self.awaits_room or is_held):
             if self.bodies:
                 if not self.waiting:
                     self.waiting = True
@@ -574,7 +623,7 @@ class RespConnection:
                 data = b"".join(cast("list[bytes]", self.replies))
                 self.replies = []
                 self.known = 0
-                self._transport.write(data)
+                self._write(data)
             if self.waiter is not None and not (self.bodies or self.blocked):
                 if self.closing:
                     self._gateway.waiters.forget(self)
@@ -586,13 +635,12 @@ class RespConnection:
                 else:
                     self.busy = True
                     self._gateway.scripts.submit(self.job)
-        if self.closing and not self.busy and not self.replies and self.job is None:
+        if self.closing and not (self.busy or self.replies or self.job or self._outbox):
             self._transport.close()
         elif (
             self.bytes + self.known + self.known_taken > _SMALL
             or len(self.replies) > _FEW
             or self._parser.held > _SMALL
-            or self.blocked
             or self.backlog
             or self.paused
             or self.held
@@ -604,29 +652,67 @@ class RespConnection:
             self._enforce_limits()
 
     def _enforce_limits(self) -> None:
-        """Apply back-pressure, report memory use, and drop a client with too much unread output."""
-        self._pause_or_resume()
+        """Report memory use to the budget, and apply back-pressure."""
+        if self.is_lost() or not self.id:
+            return
+        gateway, unparsed = self._gateway, self._inbox.size if self._inbox else 0
+        unread = self._transport.get_write_buffer_size() if self.congested else 0
+        unread += self._outbox.size if self._outbox else 0
+        if unread > gateway.limits.output_bytes_max:
+            gateway.log(f"closed client {self.id}: it is not reading its replies")
+            self.abort()
+            return
+        self.blocked = self.congested and unread >= unparsed
         waiter = self.waiter
         if self.blocked and self.bodies and waiter is not None and waiter.attempting:
             # The pop cannot be sent now, and the other waiters of its keys would wait for it.
             self.bodies, self.keys, self.replies = [], [], []
             self.bytes, self.writes = 0, False
-            self._gateway.waiters.settle(waiter)
-        held = self._parser.memory + self.bytes + self.known + self.known_taken
+            gateway.waiters.settle(waiter)
+        requests = unparsed + self._request_bytes()
+        self.held = requests + unread
+        if not (self.bodies or self.busy):
+            self.wants_room = 0
+        reads, is_large = self._may_read(unparsed), requests > SMALL_BYTES
+        wanted = self.wants_room + (READ_BYTES if reads and is_large else 0)
+        may_grow = gateway.budget.update(self, self.held, wanted, self.busy or self.waiting)
+        self.awaits_room = self.wants_room > 0 and not may_grow
+        self._set_paused(not reads or (is_large and not may_grow))
+        if self.backlog and not (self.resuming or self.stalled or self.blocked or self._is_full()):
+            self.resuming = True
+            gateway.soon(self._resume_parsing)
+
+    def _request_bytes(self) -> int:
+        """Return the memory of the requests that the parser has seen, and that are unanswered."""
+        held = self._parser.memory + self.bytes + self.bytes_taken + self.known + self.known_taken
         held += REQUEST_BYTES * len(self.replies)
         for t in (self.transaction, self.watching, self.job.transaction if self.job else None):
             if t is not None:
                 held += t.size + REQUEST_BYTES * (len(t.parts) + len(t.guards))
+        waiter = self.waiter
         if waiter is not None and not waiter.queued:  # `waited_keys_max` bounds the queued ones
             held += sum([REQUEST_BYTES + len(key) for key in waiter.command.keys])
-        if self.blocked:
-            unread = self._transport.get_write_buffer_size()
-            held += unread
-            if unread > self._gateway.limits.output_bytes_max:
-                self._gateway.log(f"closed client {self.id}: it is not reading its replies")
-                self.abort()
-        if held != self.held:
-            self._gateway.holds(self, held)
+        return held
+
+    def claim_room(self, size: int) -> bool:
+        """Return whether replies of `size` bytes have room. If not, send nothing until they do."""
+        if self.waiter is not None:  # the other waiters of its keys would wait too
+            return True
+        self.wants_room = size
+        self._enforce_limits()
+        return not (self.awaits_room or self.is_lost())
+
+    def review(self) -> None:
+        self._reading_reviews = max(self._reading_reviews - 1, 0)
+        self.advance()
+
+    def evict(self) -> str:
+        name = f"Redis client {self.id} at {self.address('peername') or 'an unknown address'}"
+        self._gateway.counters["evicted"] += 1
+        self._gateway.forget(self)
+        self._inbox = self._outbox = None
+        self.abort()
+        return name
 
     def finish(self) -> None:
         """Stop accepting requests, and close once the pending ones are answered."""
@@ -690,26 +776,39 @@ class RespConnection:
             or self.bytes + self.known + self.known_taken >= limits.pending_bytes_max
         )
 
-    def _pause_or_resume(self) -> None:
-        full = self.blocked or self._is_full()
-        if self.backlog and not (full or self.resuming or self.stalled):
-            self.resuming = True
-            self._gateway.soon(self._resume_parsing)
-        # A blocked client is still read from, since only that shows when it disconnects.
-        has_room = self._parser.held < self._gateway.limits.pending_bytes_max
-        full |= self.backlog and not (self.waiter is not None and has_room)
-        if full is not self.paused and not self._transport.is_closing():
-            self.paused = full
-            if full:
+    def _may_read(self, unparsed: int) -> bool:
+        """Return whether to take more input, if the budget allows it."""
+        if self.half_closed:
+            return False
+        if self.blocked:  # only a client that takes its replies can be made to wait
+            return not (self._reading_reviews and self._gateway.budget.is_tight)
+        if self._is_full():
+            return False
+        # The client of a blocking command is read from, since only that shows when it disconnects.
+        has_room = self._parser.held + unparsed < self._gateway.limits.pending_bytes_max
+        return not self.backlog or (self.waiter is not None and has_room)
+
+    def _set_paused(self, paused: bool) -> None:
+        if paused is not self.paused and not self._transport.is_closing():
+            self.paused = paused
+            if paused:
                 self._transport.pause_reading()
             else:
                 self._transport.resume_reading()
 
     def _resume_parsing(self) -> None:
-        """Parse the remaining buffered data, now that other connections have had a turn."""
+        """Parse some of the buffered data, now that other connections have had a turn."""
         self.resuming = False
-        if not self.blocked:
-            self.data_received(b"")
+        if self.closing or self.blocked or self.stalled:
+            return
+        data = b""
+        if self._inbox is not None and not self._has_unparsed:
+            data = self._inbox.pop()
+            if not self._inbox.size:
+                self._inbox = None
+        self._parse(data)
+        if self.half_closed:
+            self.eof_received()
 
 
 def _count_fitting(bodies: list[bytes], keys: list[int], keys_max: int, bytes_max: int) -> int:

@@ -17,6 +17,7 @@ from concur.errors import BadInput
 from concur.machines import Batch, MachineError, Redis
 from concur.machines.redis.keyspace import Keyspace, key_total
 from concur.messages import encode
+from concur.serve.net.budget import SMALL_BYTES, Budget
 from concur.serve.pipeline.batch_pacer import Lane, Later, Soon
 from concur.serve.pipeline.batching import PendingBatch, Pipeline
 from concur.serve.pipeline.rejections import rejection_message
@@ -64,12 +65,6 @@ class _Caller:
     def is_closing(self) -> bool:
         return False
 
-    def pause_reading(self) -> None:
-        pass
-
-    def resume_reading(self) -> None:
-        pass
-
 
 class Gateway(Pipeline):
     """Batch the commands of Redis connections, submit them, and distribute the results.
@@ -103,6 +98,9 @@ class Gateway(Pipeline):
         name.
     follow : callable, optional
         Asks the cluster to keep that replica current for a while, and returns whether it will.
+    budget : Budget, optional
+        The memory for requests and replies, which a server shares among all its listeners. By
+        default, the gateway has `limits.held_bytes_max` to itself.
     """
 
     def __init__(
@@ -120,6 +118,7 @@ class Gateway(Pipeline):
         state: Callable[[], Keyspace] | None = None,
         follow: Callable[[], bool] = lambda: False,
         gets_log: Callable[[], bool] | None = None,
+        budget: Budget | None = None,
     ) -> None:
         if isinstance(invoke, Submitter):
             submit, gate = invoke.submit, invoke.gate
@@ -134,7 +133,7 @@ class Gateway(Pipeline):
         self.password = password
         self.limits = limits
         self.log = log
-        self.held = 0
+        self.budget = budget or Budget(limits.held_bytes_max, soon, later, log)
         self.connections: dict[int, RespConnection] = {}
         self.counters |= {
             "connections": 0, "refused_connections": 0, "evicted": 0,
@@ -173,6 +172,11 @@ class Gateway(Pipeline):
         """Whether the replica gets no log at present, so that `state` stays behind."""
         return self.gets_log is not None and not self.gets_log()
 
+    @property
+    def held(self) -> int:
+        """The bytes of requests and replies that the clients of the budget hold."""
+        return self.budget.held
+
     # --- connections -----------------------------------------------------------------------------
 
     def admit(self, connection: RespConnection) -> bool:
@@ -191,24 +195,9 @@ class Gateway(Pipeline):
         self.outage.forget(connection)
         self.pubsub.forget(connection)
         self.waiters.forget(connection)
-        if self.connections.pop(connection.id, None) is not None:
-            self.held -= connection.held
-            connection.held = 0
-
-    def holds(self, connection: RespConnection, held: int) -> None:
-        """Record that `connection` buffers `held` bytes. Over the total limit, evict the
-        largest.
-        """
-        if connection.id not in self.connections:
-            return
-        self.held += held - connection.held
-        connection.held = held
-        if self.held > self.limits.held_bytes_max:
-            largest = max(self.connections.values(), key=lambda each: each.held)
-            self.counters["evicted"] += 1
-            self.log(f"closed client {largest.id}: it held {largest.held:,} of {self.held:,} bytes")
-            self.forget(largest)
-            largest.abort()
+        self.connections.pop(connection.id, None)
+        self.budget.forget(connection)
+        connection.held = 0
 
     # --- batches ---------------------------------------------------------------------------------
 
@@ -268,6 +257,8 @@ class Gateway(Pipeline):
     # --- outcomes --------------------------------------------------------------------------------
 
     def _deliver(self, batch: PendingBatch, results: list[bytes]) -> None:
+        if batch.lane is self.reads and self.budget.is_tight:
+            results = self._defer_large(batch, results)
         if results and len(results[-1]) > LONG_BYTES:
             render_last(self, batch.shares, results, partial(self._on_rendered, batch, results))
             return
@@ -298,6 +289,26 @@ class Gateway(Pipeline):
                     connection.put_back(bodies[done:], keys[done:], replies[number:], writes)
                     break
             connection.deliver(b"".join(data))
+
+    def _defer_large(self, batch: PendingBatch, results: list[bytes]) -> list[bytes]:
+        """Take the reads whose replies have no room out of `batch`, and return the other results.
+
+        Those reads are executed again when their connection has its turn.
+        """
+        shares, at, kept = batch.shares, 0, list[bytes]()
+        batch.shares, batch.bodies = [], []
+        for share in shares:
+            connection, bodies, keys, replies = share
+            own, at = results[at : at + len(bodies)], at + len(bodies)
+            size = sum(map(len, own))
+            if size <= SMALL_BYTES or connection.claim_room(size):
+                batch.shares.append(share)
+                batch.bodies += bodies
+                kept += own
+            else:
+                connection.put_back(bodies, keys, replies, False)
+                connection.deliver(b"")
+        return kept
 
     def _on_rendered(self, batch: PendingBatch, results: list[bytes]) -> None:
         self._deliver(batch, results)

@@ -1,5 +1,7 @@
 """Limits on the connections, memory and batch sizes of the Redis gateway."""
 
+import sys
+
 import msgspec
 
 from concur.serve.pipeline.batching import READS_MAX, WRITES_MAX
@@ -28,11 +30,13 @@ class Limits(msgspec.Struct, frozen=True):
         Unanswered requests, and their bytes, at which the gateway stops reading from a
         connection until some have been answered.
     output_low_bytes : int
-        Unread reply bytes at which the gateway stops executing a connection's requests.
+        Unread reply bytes from which the gateway holds a connection's further requests back, for
+        as long as they take less memory than those replies.
     output_bytes_max : int
-        Unread reply bytes, from requests already in flight, at which it closes the connection.
+        Unread reply bytes at which it closes the connection. By default only the budget applies.
     held_bytes_max : int
-        Bytes of requests and replies buffered by all connections together. Above this, the
+        The memory budget for the requests and replies of all connections, unless the gateway is
+        given a `budget`. From half of it on, large requests and replies take turns. Above it, the
         gateway closes the connection that holds the most.
     writes_max, reads_max : int
         Write batches and read batches in flight. Their sum is below the limit of a session,
@@ -44,8 +48,10 @@ class Limits(msgspec.Struct, frozen=True):
     batch_bytes_max : int
         Bytes per batch, plus one more command. Together with `request`, this keeps a batch
         below the largest command that a leader accepts (`COMMAND_BYTES_MAX`).
-    subscriptions_max, patterns_max : int
-        Subscriptions of all connections to channels, and to patterns.
+    subscriptions_max : int
+        Subscriptions of all connections to channels, and likewise to patterns.
+    patterns_max : int
+        Different patterns among them. Each is matched against every published message.
     waited_keys_max : int
         Keys that the blocking commands of all connections wait for. Each KiB of their names counts
         as one more.
@@ -64,8 +70,8 @@ class Limits(msgspec.Struct, frozen=True):
     request: RequestLimits = RequestLimits(request_bytes_max=10 << 20)
     pending_commands_max: int = 8192
     pending_bytes_max: int = 4 << 20
-    output_low_bytes: int = 256 << 10
-    output_bytes_max: int = 64 << 20
+    output_low_bytes: int = 64 << 10
+    output_bytes_max: int = sys.maxsize
     held_bytes_max: int = 512 << 20
     writes_max: int = WRITES_MAX
     reads_max: int = READS_MAX

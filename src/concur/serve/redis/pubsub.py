@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from concur.machines.redis.globs import Glob
-from concur.serve.redis.resp import NIL, bulk, integer, push
+from concur.serve.redis.resp import NIL, bulk, error, integer, push
 
 if TYPE_CHECKING:
     from concur.serve.redis.connection import RespConnection
@@ -24,6 +24,9 @@ POLL_S = 0.005
 
 TURN_BYTES, MESSAGE_BYTES = 1 << 20, 1 << 10
 """Bytes to deliver in one iteration of the event loop, and the least that one delivery counts."""
+
+KEYSPACE_EVENTS = (b"__keyspace", b"__keyevent", b"__key*")
+"""How the channels of Redis's keyspace notifications begin, and the usual pattern for all."""
 
 Subscribers = dict["RespConnection", int]
 """The subscribers of a channel or pattern, each with the number of the first message it gets."""
@@ -54,11 +57,12 @@ class PubSub:
 
     def __init__(self, gateway: "Gateway") -> None:
         self.channels = Subscriptions(b"", gateway.limits.subscriptions_max)
-        self.patterns = Subscriptions(b"p", gateway.limits.patterns_max)
+        self.patterns = Subscriptions(b"p", gateway.limits.subscriptions_max)
         self._gateway = gateway
         self._globs: dict[bytes, Glob] = {}
         self._next = 0  # number of the next message to deliver
         self._deliveries: Iterator[int] | None = None  # work left from the previous iteration
+        self._has_warned = False
         self.polling = False
         self.report: Callable[[dict[tuple[bool, bytes], int]], None] = lambda counts: None
         """Takes this node's new counts, by whether the name is a pattern, and the name."""
@@ -69,6 +73,10 @@ class PubSub:
         """Subscribe to `names` from message number `first` on, and return the confirmations."""
         if conn.closing:
             return b""
+        most = self._gateway.limits.patterns_max
+        if table is self.patterns and len({*table.by_name, *names}) > most:
+            return error(f"ERR this node has reached its limit of {most} different patterns")
+        self._warn_of_keyspace_events(conn, names)
         idle = not self.channels.count + self.patterns.count
         self._next = first if idle else self._next
         own, replies = table.by_connection.setdefault(conn, {}), []
@@ -84,6 +92,15 @@ class PubSub:
             self.polling = True
             self._gateway.later(POLL_S, self._poll)
         return b"".join(replies)
+
+    def _warn_of_keyspace_events(self, conn: "RespConnection", names: Sequence[bytes]) -> None:
+        name = next((name for name in names if name.startswith(KEYSPACE_EVENTS)), None)
+        if name is not None and not self._has_warned:
+            self._has_warned = True
+            self._gateway.log(
+                f"client {conn.id} subscribed to {name[:100].decode(errors='replace')!r}, but "
+                "Concur sends no keyspace notifications; have it poll, or PUBLISH the changes"
+            )
 
     def unsubscribe(
         self, table: Subscriptions, conn: "RespConnection", names: Sequence[bytes] = ()
