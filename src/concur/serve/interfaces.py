@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from concur.serve.lifecycle.upgrades import Upgrades
     from concur.serve.members.description import Report
     from concur.serve.members.gossip import Directory
+    from concur.serve.net.budget import Budget
     from concur.serve.net.transport import Transport
     from concur.serve.ops.health import Health
     from concur.serve.ops.shortage import Shortage
@@ -60,6 +61,7 @@ class Backend(Protocol):
     protocol: base.Protocol
     upgrades: Upgrades
     clock: Clock
+    budget: Budget
     transport: Transport
 
     @property

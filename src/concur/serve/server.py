@@ -62,6 +62,7 @@ from concur.serve.members.topology import (
 )
 from concur.serve.net.addresses import CannotListen, split_address
 from concur.serve.net.binding import await_address, check_address
+from concur.serve.net.budget import process_budget
 from concur.serve.net.links import Limits
 from concur.serve.net.resolve import await_own_name
 from concur.serve.net.routing import Router, reply_direct
@@ -149,6 +150,8 @@ class Server:
         self.store: Store
         self.transport: Transport
         self.host: Host
+        self.budget = process_budget(env.memory_limit()[0], log.warning)
+        """The memory for clients' requests and replies, which all groups share."""
         self.peers: Peers = Peers(self)
         self.agreement = Agreement(self)
         self.upgrades = Upgrades(self, self._batch)
@@ -195,7 +198,7 @@ class Server:
         self.others = tuple(map(Server, config.others()))
         for other in self.others:
             other.directory = other.changes.directory = self.directory
-            other._first = self
+            other._first, other.budget = self, self.budget
         self.groups: dict[str, Server] = {each.config.group: each for each in (self, *self.others)}
 
     def use_config(self, config: NodeConfig) -> None:
@@ -319,6 +322,7 @@ class Server:
             link=router.on_link, restored=self.restored, release=own_release().name,
             greet=admission.greet, credentials=admission.credentials, refused=router.on_refused,
         )  # fmt: skip
+        transport.budget = self.budget
         self._opened.push_async_callback(transport.close)
         for server in servers:  # create the hosts first: a peer may send as soon as it connects
             server.transport, server._opened = transport, self._opened

@@ -113,34 +113,6 @@ def test_calls_beyond_the_pending_ones_are_refused(tmp_path):
     run(main())
 
 
-@pytest.mark.parametrize(
-    "reads", ["no stream", "no socket", pytest.param("no JSON", marks=pytest.mark.long)]
-)
-def test_the_client_that_holds_most_is_closed_when_memory_runs_out(tmp_path, reads):
-    async def main():
-        async with served(tmp_path, held_bytes_max=6 << 20) as nodes:
-            client, gateway = await nodes.grpc(), nodes.gateway()
-            await client.put(b"k", b"v" * 1_000_000)
-            if reads == "no JSON":  # each connection has one call, so it takes many
-                while not gateway.counters["evicted"]:
-                    _, writer = await nodes.socket()
-                    writer.transport.pause_reading()
-                    writer.write(post("/v3/kv/range", {"key": "aw=="}) * 20)
-                    await asyncio.sleep(0.02)
-                    assert len(gateway.connections) < 200
-            else:
-                greedy = await nodes.grpc(window=0 if reads == "no stream" else 1 << 24)
-                if reads == "no socket":
-                    await greedy.call("Status")
-                    greedy.transport.pause_reading()
-                for _ in range(30):
-                    greedy.start("Range", key=b"k")
-                await async_until(lambda: gateway.counters["evicted"])
-            assert await client.put(b"j") == 3
-
-    run(main())
-
-
 CREATE_AND_CANCEL = framed(pb.WatchRequest(create_request={"key": b"k", "watch_id": 1})) + framed(
     pb.WatchRequest(cancel_request={"watch_id": 1})
 )
@@ -170,7 +142,7 @@ def test_a_stream_that_sends_and_never_reads_holds_little_and_ends(tmp_path, met
                 stream.write(data * 400)
                 revision = await client.put(b"j")
                 assert (await watch.next()).header.revision == revision
-                assert gateway._held_bytes + gateway.building_bytes < 60_000
+                assert gateway.budget.held < 60_000
             stream.read()
             assert await stream.end() == TOO_MANY
 

@@ -188,7 +188,7 @@ def test_each_watcher_gets_exactly_its_events_and_only_true_progress(tmp_path, m
         async with served(tmp_path / str(seed), 3 if seed % 3 == 2 else 1, **limits) as nodes:
             for name in nodes.cluster.servers:  # too small for the requests, but not for fragments
                 hub = nodes.gateway(name).watches
-                hub._limits = replace(hub._limits, message_bytes_max=500, held_bytes_max=8000)
+                hub._limits = replace(hub._limits, message_bytes_max=500)
             await random_run(nodes, Random(seed), 200, large, seen)
 
     for seed in range(scaled(3, 20) if large == 40 else 3):
@@ -210,7 +210,7 @@ def test_a_slow_watcher_holds_little_and_then_resumes_or_is_canceled(
             for _ in range(100):
                 last = await client.put(b"k", b"v" * 9000)
                 assert (await quick.next()).events[0].kv.mod_revision == last
-            assert nodes.gateway()._held_bytes < 30_000
+            assert nodes.gateway().budget.held < 30_000
             if compacts:
                 await client.call("Compact", revision=last)
             stream.read()

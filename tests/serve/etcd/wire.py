@@ -255,7 +255,7 @@ def held(etcd):
     serves = gateway.replica.ready and gateway.leader()  # otherwise it probes the cluster
     values = {
         "undecided": etcd.undecided, "connections": gateway.connections, "streams": gateway.streams,
-        "building": gateway.building_bytes, "held": gateway._held_bytes, "jobs": gateway._jobs,
+        "held": gateway.budget.held, "line": gateway.budget.waiting, "jobs": gateway._jobs,
         "watchers": hub.count, "waiting": gateway.replica.waiting,
         "queued": pipeline.writes.waiting, "reads": gateway.reads,
         "pending": serves and (pipeline.pending or pipeline.pending_bytes),

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, Protocol
 
 from concur.serve.etcd.errors import NO_LEADER, TIMED_OUT, Error
+from concur.serve.etcd.flow import Flow
 
 if TYPE_CHECKING:
     from concur.serve.etcd.gateway import Gateway
@@ -101,6 +102,8 @@ class Call(ABC):
         """Note that the call has ended, for whatever reason."""
         self.open = False
         self.connection.gateway.reads.pop(self, None)
+        if self in self.connection.flow.large:
+            self.connection.flow.forget(self)
         if (stream := self.stream) is not None:
             self.stream = None
             self.connection.draining.pop(self, None)
@@ -113,13 +116,20 @@ class Connection(asyncio.Protocol, ABC):
 
     def __init__(self, gateway: "Gateway", transport: asyncio.Transport) -> None:
         self.gateway, self.transport = gateway, transport
-        self.held_bytes = 0
+        self.flow = Flow(self)
         self.draining: dict[Call, Callable[[], None]] = {}
         self.paused = False
 
     @abstractmethod
-    def write(self) -> int:
-        """Write up to about `WRITE_BYTES`, and return how many bytes the connection buffers."""
+    def write(self) -> None:
+        """Write up to about `WRITE_BYTES`."""
+
+    @abstractmethod
+    def buffered(self) -> tuple[int, int, int]:
+        """Return the bytes of its incomplete requests, submitted ones, and unsent responses."""
+
+    def on_input_held(self, is_held: bool) -> None:
+        """Note that the memory budget has paused or resumed reading."""
 
     @abstractmethod
     def shut_down(self) -> None:
@@ -132,10 +142,8 @@ class Connection(asyncio.Protocol, ABC):
     def flush(self) -> None:
         if self.transport.is_closing():
             return
-        held_bytes = self.write()
-        if self.paused:  # otherwise it is little, and no callback would report its end
-            held_bytes += self.transport.get_write_buffer_size()
-        self.gateway.account(self, held_bytes)
+        self.write()
+        self.flow.update()
         if self.draining and not self.paused:
             for call in [call for call in self.draining if not call.backlog_bytes]:
                 self.draining.pop(call)()

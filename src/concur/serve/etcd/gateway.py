@@ -50,6 +50,7 @@ class Gateway:
         """`announce` takes the store's position. `alarms` reports replicas that differ."""
         self._alarms = alarms
         self.server, self.urls, self.limits = server, urls, limits
+        self.budget = server.budget
         self.loop = asyncio.get_running_loop()
         self.pipeline = Pipeline(
             server.upgrades.submitter().submit, server.upgrades, self.loop.call_soon,
@@ -70,17 +71,15 @@ class Gateway:
         """The calls that last, and when each began."""
         self.reads: dict[Call, None] = {}
         """The calls with a read in flight. If the leader is lost, they need not time out."""
-        self._unled: deque[tuple[float, Call, Callable[[], None], int]] = deque()
+        self._unled: deque[tuple[float, Call, Callable[[], None]]] = deque()
         self.counters: Counter[str] = Counter()
-        self.building_bytes = 0
-        """The size of the responses that are being built, and of queued watch requests."""
         self.member_id = numeric_id(server.config.node)
         self.lease_ids = count(random_id(env.random_bytes))
         """They ascend, as in etcd, from a start that no earlier store or other node has had."""
         self.put_response = pb.PutResponse()
         """Shared by all puts without `prev_kv`: a reply sets the header, and encodes it at once."""
         self._cluster_id = 0
-        self._held_bytes = self._jobs = 0
+        self._jobs = 0
         self._unflushed: dict[Connection, None] = {}
         self._majority = Majority(server, self._probe, limits.no_leader_s)
         self._leaderless = False
@@ -127,7 +126,9 @@ class Gateway:
 
     def _is_overloaded(self) -> bool:
         pending = self.pipeline.pending + len(self.replica.waiting) + self._jobs + len(self._unled)
-        return pending >= self.limits.pending_max or self.is_full()
+        # The requests of calls that have ended stay queued, and count for no connection.
+        is_full = self.pipeline.pending_bytes >= self.budget.limit
+        return pending >= self.limits.pending_max or is_full
 
     def guarded(self, call: Call, function: Callable[..., Any], *arguments: Any) -> None:
         """Call `function`, and end `call` if it raises. No request can stop the node."""
@@ -146,9 +147,15 @@ class Gateway:
     ) -> None:
         """Execute `command`, which visits about `keys`. If it fails, `call` ends with the error."""
 
+        def retry() -> None:
+            if call.open:
+                self.guarded(call, self.submit, call, command, on_result, keys)
+
         def done(answer: bytes | Outcome) -> None:
             if reads:
                 self.reads.pop(call, None)
+                if call.connection.flow.defers(call, answer, retry):
+                    return
             if type(result := result_of(answer)) is Error:
                 call.fail(result)
             elif call.open:
@@ -163,17 +170,16 @@ class Gateway:
                 self.reads[call] = None
             self.pipeline.add(request, reads)
         else:
-            self.when_led(call, lambda: self.pipeline.add(request, reads), len(body))
+            self.when_led(call, lambda: self.pipeline.add(request, reads))
 
-    def when_led(self, call: Call, resume: Callable[[], None], size: int = 0) -> None:
-        """Call `resume`, which holds `size` bytes, if there is a leader in time. Or fail `call`."""
+    def when_led(self, call: Call, resume: Callable[[], None]) -> None:
+        """Call `resume` if there is a leader in time. Or fail `call`."""
         if self.is_led:
             resume()
         elif call.requires_leader or not self.replica.follows:
             call.fail(errors.NO_LEADER)
         else:
-            self.building_bytes += size
-            self._unled.append((self.loop.time() + self.limits.leader_wait_s, call, resume, size))
+            self._unled.append((self.loop.time() + self.limits.leader_wait_s, call, resume))
 
     def keys_visited(self, command: Any) -> int:
         """Estimate the keys that `command` visits. Raises Refused if they are too many."""
@@ -308,8 +314,7 @@ class Gateway:
                 if call.requires_leader or (is_stuck and now_s >= began_s + self.limits.catch_up_s):
                     call.fail(errors.NO_LEADER)
         while self._unled and (self.is_led or now_s >= self._unled[0][0]):
-            _, call, resume, size = self._unled.popleft()
-            self.building_bytes -= size
+            _, call, resume = self._unled.popleft()
             if self.is_led and call.open:
                 self.guarded(call, resume)
             else:
@@ -343,25 +348,6 @@ class Gateway:
                 self.loop.call_soon(self._flush)
             self._unflushed = rest | self._unflushed
 
-    def is_full(self) -> bool:
-        """Return whether requests and responses fill the memory that the gateway may use."""
-        held = self._held_bytes + self.building_bytes + self.pipeline.pending_bytes
-        return held >= self.limits.held_bytes_max
-
-    def account(self, connection: Connection, held_bytes: int) -> None:
-        """Note what `connection` buffers. Near the total limit, close the one that has the most."""
-        if connection not in self.connections:
-            return
-        self._held_bytes += held_bytes - connection.held_bytes
-        connection.held_bytes = held_bytes
-        if self._held_bytes > self.limits.held_bytes_max * 3 // 4:
-            largest = max(self.connections, key=lambda each: each.held_bytes)
-            self.counters["evicted"] += 1
-            log.warning("closed an etcd client that held %.0f MB", largest.held_bytes / 1e6)
-            self.forget(largest)
-            largest.transport.abort()
-
     def forget(self, connection: Connection) -> None:
-        if connection in self.connections:
-            del self.connections[connection]
-            self._held_bytes -= connection.held_bytes
+        self.connections.pop(connection, None)
+        self.budget.forget(connection.flow)

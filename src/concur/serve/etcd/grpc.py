@@ -18,6 +18,7 @@ from concur.serve.etcd.api import GRPC_METHODS, GRPC_SERVICES, Method, unimpleme
 from concur.serve.etcd.authority import AuthorityRepair
 from concur.serve.etcd.calls import WRITE_BYTES, Call, Connection, ProtobufCodec
 from concur.serve.etcd.errors import Code, Error, Rejected
+from concur.serve.etcd.flow import UNTRACKED_BYTES
 
 if TYPE_CHECKING:
     from concur.serve.etcd.gateway import Gateway
@@ -39,7 +40,15 @@ _CONFIGURATION = ngh2.Configuration(
 class GrpcCall(Call):
     """A call on one HTTP/2 stream."""
 
-    __slots__ = ("_responded", "buffer", "half_closed", "id", "method", "request")
+    __slots__ = (
+        "_responded",
+        "buffer",
+        "half_closed",
+        "id",
+        "method",
+        "request",
+        "submitted_bytes",
+    )
     codec = ProtobufCodec()
     connection: "GrpcConnection"
 
@@ -51,6 +60,7 @@ class GrpcCall(Call):
         self.buffer = bytearray()
         self.request: bytes | None = None
         """The message of a unary call, until the client has half-closed the stream."""
+        self.submitted_bytes = 0
         self._responded = self.half_closed = False
 
     def respond(self) -> None:
@@ -106,6 +116,7 @@ class GrpcCall(Call):
             super().close()
             del self.connection.calls[self.id]
             self.connection.unparsed_bytes -= len(self.buffer) + len(self.request or b"")
+            self.connection.submitted_bytes -= self.submitted_bytes
             self.connection.stalled.pop(self, None)
             self.buffer, self.request = bytearray(), None
 
@@ -125,7 +136,7 @@ class GrpcConnection(Connection):
         self.calls: dict[int, GrpcCall] = {}
         self.stalled: dict[GrpcCall, None] = {}
         """The streaming calls whose next request has to wait."""
-        self.unparsed_bytes = 0
+        self.unparsed_bytes = self.submitted_bytes = 0
         self._closing = False
         self._repair = AuthorityRepair()
         self.http = ngh2.Connection(ngh2.Role.SERVER, _CONFIGURATION)
@@ -155,6 +166,8 @@ class GrpcConnection(Connection):
             elif type(event) is ngh2.ConnectionClosed:
                 self._close_calls()
                 self._closing = True
+        if len(data) > UNTRACKED_BYTES:  # the loop may pass on much more before the next flush
+            self.flow.update()
         # Go's client sends a PING with most requests. Its answer waits for the request's proposal.
         self.gateway.loop.call_soon(self.flush_soon)
 
@@ -251,6 +264,9 @@ class GrpcConnection(Connection):
             raise errors.invalid("the request ends before its message does")
         message, call.request = call.request, None
         self.unparsed_bytes -= len(message)
+        if len(message) > UNTRACKED_BYTES:  # `pending_max` bounds the others
+            call.submitted_bytes = len(message)
+            self.submitted_bytes += len(message)
         assert call.method is not None
         self.gateway.invoke(call, call.method, self._parse(call, message))
 
@@ -261,14 +277,14 @@ class GrpcConnection(Connection):
         except DecodeError:
             raise errors.invalid(f"malformed {call.method.request.DESCRIPTOR.name}") from None
 
-    def write(self) -> int:
+    def write(self) -> None:
         http, queued = self.http, self.http.queued_body_size
         if not self.paused:
             try:
                 data = http.data_to_send(WRITE_BYTES)
             except ngh2.NGH2Error:
                 self.transport.abort()
-                return 0
+                return
             if data:
                 self.transport.write(data)
             for event in http.events():  # sending, too, closes streams and the connection
@@ -281,7 +297,9 @@ class GrpcConnection(Connection):
                 self.flush_soon()
             elif not http.want_read or (self._closing and not (self.calls or queued())):
                 self.transport.close()
-        return queued() + self.unparsed_bytes
+
+    def buffered(self) -> tuple[int, int, int]:
+        return self.unparsed_bytes, self.submitted_bytes, self.http.queued_body_size()
 
     def shut_down(self) -> None:
         self._closing = True

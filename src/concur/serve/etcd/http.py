@@ -16,6 +16,7 @@ from concur.serve.etcd import errors, probes
 from concur.serve.etcd.api import CLUSTER_VERSION, JSON_METHODS, VERSION, Method, unimplemented
 from concur.serve.etcd.calls import Call, Connection
 from concur.serve.etcd.errors import Code, Error, Rejected
+from concur.serve.etcd.flow import UNTRACKED_BYTES
 from concur.serve.etcd.json_codec import JsonCodec, parse
 from concur.serve.net.http import JSON, Http1Connection
 
@@ -89,6 +90,11 @@ class HttpConnection(Http1Connection, Connection):
         super().__init__(gateway.limits.message_bytes_max * 3 // 2, gateway.limits.request_s)
         self._call: JsonCall | None = None
 
+    def data_received(self, data: bytes) -> None:
+        super().data_received(data)
+        if len(data) > UNTRACKED_BYTES:  # the loop may pass on much more before the next flush
+            self.flow.update()
+
     def refuse(self, status: int, why: str) -> None:
         error = errors.invalid(f"malformed HTTP: {why}"[:200]).error
         if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
@@ -134,6 +140,7 @@ class HttpConnection(Http1Connection, Connection):
         if self.gateway.open_stream(call, method):
             for request in requests:
                 self.gateway.feed(call, request)
+            self._handled_bytes = 0  # the stream counts the requests that it keeps
             if call.stream is not None:
                 call.stream.on_half_close()
 

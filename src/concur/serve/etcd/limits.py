@@ -19,11 +19,11 @@ class Limits(msgspec.Struct, frozen=True):
     """
     pending_max: int = 20_000
     """Requests of all clients that wait for the cluster."""
-    held_bytes_max: int = 1 << 30
-    """Requests and responses that are buffered for all clients."""
     watchers_max: int = 100_000
     backlog_bytes: int = 1 << 20
-    """Unsent bytes at which a stream gets no more events. It later resumes from the history."""
+    """Unsent bytes at which a stream gets no more events. It later resumes from the history. While
+    the memory budget is tight, any unsent bytes have that effect.
+    """
     batch_keys_max: int = 512
     """Keys that one batch visits, plus those of one more request."""
     batch_bytes_max: int = 4 << 20

@@ -14,6 +14,7 @@ from concur.serve.etcd import errors
 from concur.serve.etcd.calls import Call
 from concur.serve.etcd.schema import pb
 from concur.serve.etcd.translation import add_items
+from concur.serve.net.budget import SMALL_BYTES
 
 if TYPE_CHECKING:
     from concur.serve.etcd.gateway import Gateway
@@ -23,10 +24,7 @@ T = TypeVar("T")
 PART_ITEMS, PART_BYTES = 256, 256 << 10
 """A part of a response ends when it reaches either size."""
 RESPONSE_BYTES_MAX = 512 << 20
-TOO_LARGE = errors.Error(
-    errors.Code.RESOURCE_EXHAUSTED,
-    f"concur: the response exceeds {RESPONSE_BYTES_MAX >> 20} MiB; read it in pages, with a limit",
-)
+"""A response also has at most three quarters of the memory budget."""
 
 
 def in_parts(values: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
@@ -45,6 +43,7 @@ def serve_range(gateway: "Gateway", call: Call, command: Range, state: State) ->
             if command.keys_only:
                 items = [(item[0], b"", *item[2:]) for item in items]
             for some in in_parts(items, weight):
+                yield sum(map(weight, some))
                 add_items((message := pb.RangeResponse()).kvs, some)
                 yield message
             if left is not None and (left := left - len(page)) < 0:
@@ -65,22 +64,40 @@ def serve_parts(
 ) -> Iterator[None]:
     """Answer `call` with `response`, whose repeated `field` is that of all `parts`, in steps.
 
-    A part that is None only ends a step.
+    A part that is None only ends a step. A number announces the size of the next part, which is
+    built only when the memory budget has room for it.
     """
-    encoded, size = [], 0
+    encoded, size, flow, slicer = [], 0, call.connection.flow, gateway.slicer
+    most = min(RESPONSE_BYTES_MAX, gateway.budget.limit * 3 // 4)
     try:
         for part in parts:
-            if part is not None:
+            wanted = part if type(part) is int else PART_BYTES * (size > SMALL_BYTES)
+            if part is not None and type(part) is not int:
                 encoded.append(call.codec.part(part, field))
                 size += len(encoded[-1])
-                gateway.building_bytes += len(encoded[-1])
-            if size > RESPONSE_BYTES_MAX or gateway.is_full():
-                call.finish(TOO_LARGE if size > RESPONSE_BYTES_MAX else errors.TOO_MANY_REQUESTS)
+                flow.running_bytes += len(encoded[-1])
+                flow.update()
+            if size > most:
+                call.finish(_too_large(most))
             if not call.open:
                 return
-            yield
+            if (
+                size + wanted > SMALL_BYTES
+                and wanted
+                and not flow.admits(call, wanted, slicer.resumer())
+            ):
+                slicer.suspend()
+                yield
+            elif type(part) is not int:
+                yield
         gateway.stamp(response, revision)
         call.send(call.codec.join(response, field, encoded))
         call.finish()
     finally:
-        gateway.building_bytes -= size
+        flow.running_bytes -= size
+        call.connection.flush_soon()
+
+
+def _too_large(most: int) -> errors.Error:
+    text = f"concur: the response exceeds {most >> 20} MiB; read it in pages, with a limit"
+    return errors.Error(errors.Code.RESOURCE_EXHAUSTED, text)

@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import partial
 
 SLICE_S = 0.005
 
@@ -18,11 +19,21 @@ class Slicer:
         self._loop, self._on_error = asyncio.get_running_loop(), on_error
         self._jobs: deque[Iterator[None]] = deque()
         self._handle: asyncio.Handle | None = None
+        self._current: Iterator[None] = iter(())
+        self._is_suspending = False
 
     def run(self, job: Iterator[None]) -> None:
         """Start `job` after the current callback, and so between two turns of the host."""
         self._jobs.append(job)
         self._handle = self._handle or self._loop.call_soon(self._slice)
+
+    def resumer(self) -> Callable[[], None]:
+        """Return a function that runs the current job again, after it has called `suspend`."""
+        return partial(self.run, self._current)
+
+    def suspend(self) -> None:
+        """Set the current job aside at the end of its step."""
+        self._is_suspending = True
 
     def stop(self) -> None:
         self._jobs.clear()
@@ -30,10 +41,12 @@ class Slicer:
     def _slice(self) -> None:
         until_s = time.monotonic() + SLICE_S
         while self._jobs and time.monotonic() < until_s:
-            job = self._jobs.popleft()
+            job = self._current = self._jobs.popleft()
+            self._is_suspending = False
             try:
                 next(job)
-                self._jobs.append(job)
+                if not self._is_suspending:
+                    self._jobs.append(job)
             except StopIteration:
                 pass
             except Exception as error:

@@ -21,11 +21,11 @@ from concur.machines.coordination.commands import upper_bound
 from concur.machines.coordination.history import Event, weight
 from concur.serve.etcd import errors
 from concur.serve.etcd.calls import Call, Codec
-from concur.serve.etcd.errors import Rejected
 from concur.serve.etcd.ranges import PART_BYTES, in_parts
 from concur.serve.etcd.results import MACHINE
 from concur.serve.etcd.schema import pb
 from concur.serve.etcd.translation import add_events
+from concur.serve.net.budget import SMALL_BYTES
 
 if TYPE_CHECKING:
     from concur.serve.etcd.gateway import Gateway
@@ -142,12 +142,10 @@ class WatchHub:
         self._running = False
 
     def enqueue(self, stream: WatchStream, request: Any) -> None:
-        """Queue a request, with what its client may know by now. Raises Rejected."""
+        """Queue a request, with what its client may know by now."""
         gateway, size = self._gateway, REQUEST_BYTES + request.ByteSize()
         replica = gateway.replica
-        if gateway.is_full():
-            raise Rejected(errors.TOO_MANY_REQUESTS)
-        gateway.building_bytes += size
+        stream.call.connection.flow.running_bytes += size
         revision = max(replica.revision, replica.state().revision) if replica.ready else 0
         stream.requests.append((request, size, revision, replica.compacted))
         self._requesting[stream] = None
@@ -204,7 +202,7 @@ class WatchHub:
     def _handle(
         self, stream: WatchStream, request: Any, size: int, revision: int, compacted: int
     ) -> None:
-        self._gateway.building_bytes -= size
+        stream.call.connection.flow.running_bytes -= size
         if not stream.call.open:
             return
         revision = revision or self._gateway.replica.revision
@@ -253,6 +251,7 @@ class WatchHub:
     def _cancel(self, watcher: Watcher, revision: int, **fields: Any) -> None:
         """End `watcher`. After a compaction, `revision` is 0: no client may resume from it."""
         self._remove(watcher.stream.watchers.pop(watcher.id))
+        watcher.stream.call.connection.flow.release(watcher.stream.call)
         self._tell(watcher.stream.call, watcher.id, revision, canceled=True, **fields)
 
     def _remove(self, watcher: Watcher) -> None:
@@ -389,14 +388,14 @@ class WatchHub:
     ) -> Iterator[None]:
         """Send the events from revision `start` to before `end`, and file the watchers anew.
 
-        Copies for all of them could fill the gateway, which would then close clients that do read.
-        Those beyond a share of its memory stay behind, and get the events in a later round.
+        Copies for all of them could exceed the memory budget, which would then close clients that
+        do read. Those beyond a share of it stay behind, and get the events in a later round.
         """
-        size, room = sum(map(len, parts)), self._limits.held_bytes_max // 8
+        size, room = sum(map(len, parts)), self._gateway.budget.limit // 8
         step = max(1, min(STEP, PART_BYTES // max(1, size)))
         shared, responses = None, list[Sequence[bytes]]()
         for number, watcher in enumerate(watchers, 1):
-            if not self._blocks(watcher, start):
+            if not self._blocks(watcher, start, size):
                 if room <= 0:
                     self._unsync(watcher, start)
                 else:
@@ -405,21 +404,26 @@ class WatchHub:
                         if shared != (own := (watcher.id, watcher.fragment)):
                             shared, responses = own, self._responses(watcher, parts, end - 1)
                         watcher.send(responses, end - 1)
+                    watcher.stream.call.connection.flow.release(watcher.stream.call)
                 if not watcher.synced:
                     self._place(watcher)
             if not number % step:
                 yield
         yield
 
-    def _blocks(self, watcher: Watcher, start: int) -> bool:
-        """If its client lags, set `watcher` aside until the client has read, and return True."""
-        stream = watcher.stream
-        if stream.call.open and stream.call.backlog_bytes < self._limits.backlog_bytes:
+    def _blocks(self, watcher: Watcher, start: int, size: int = 0) -> bool:
+        """If its client lags, or `size` bytes have no room, set `watcher` aside and return True."""
+        stream, call = watcher.stream, watcher.stream.call
+        flow, is_tight = call.connection.flow, self._gateway.budget.is_tight
+        if call.open and call.backlog_bytes >= (1 if is_tight else self._limits.backlog_bytes):
+            flow.release(call)
+            call.when_drained(lambda: self.revisit(stream))
+        elif call.open and (
+            size <= SMALL_BYTES or flow.admits(call, size, lambda: self.revisit(stream))
+        ):
             return False
         self._unsync(watcher, start)
         stream.blocked[watcher] = None
-        if stream.call.open:
-            stream.call.when_drained(lambda: self.revisit(stream))
         return True
 
     def _responses(

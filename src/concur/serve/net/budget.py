@@ -14,6 +14,7 @@ it reads on, and before it builds a large reply. The rule has three steps:
 A small connection never waits. The links between nodes are not part of the budget.
 """
 
+import asyncio
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -30,9 +31,7 @@ MEMORY_SHARE, BYTES_MIN, BYTES_MAX = 8, 32 << 20, 1 << 30
 
 TICK_S = 0.5
 STALLED_TICKS, TURN_TICKS = 2, 20
-"""A turn ends after so long without progress, and after so long in all if others wait. The time
-in which the connection waits for the cluster does not count.
-"""
+"""A turn ends when its client has made no progress for so long, or has kept others waiting."""
 
 
 def budget_bytes(memory_limit: int) -> int:
@@ -198,8 +197,8 @@ class Budget:
         if self._is_ticking:
             self._later(TICK_S, self._tick)
         for consumer, account in list(self._turns.items()):
+            account.turn_ticks += 1
             if not account.is_busy:
-                account.turn_ticks += 1
                 account.idle_ticks += 1
                 account.is_stalled = account.idle_ticks > STALLED_TICKS
             if account.is_stalled or (self._line and account.turn_ticks > TURN_TICKS):
@@ -220,3 +219,13 @@ class Budget:
             f"all clients' requests and replies, and the node allows {self.limit / 1e6:.1f} MB; "
             "read replies sooner, send less at once, or give the node more memory"
         )
+
+
+def process_budget(memory_limit: int, log: Callable[[str], None]) -> Budget:
+    """Return the budget of a process, which uses whichever event loop is running."""
+    return Budget(
+        budget_bytes(memory_limit),
+        lambda callback: asyncio.get_running_loop().call_soon(callback),
+        lambda delay_s, callback: asyncio.get_running_loop().call_later(delay_s, callback),
+        log,
+    )

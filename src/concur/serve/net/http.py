@@ -47,6 +47,7 @@ class Http1Connection(asyncio.Protocol, ABC):
         self._head: h11.Request | None = None
         self._body = bytearray()
         self._ahead_bytes = 0  # received during a response, as the start of the next request
+        self._handled_bytes = 0
         self._unsent: deque[bytes] = deque()
         self.unsent_bytes = 0
         self._deadline: asyncio.TimerHandle | None = None
@@ -122,6 +123,7 @@ class Http1Connection(asyncio.Protocol, ABC):
         if is_last:
             self._closing = self._discarding = True
         body, self._body = self._body, bytearray()
+        self._handled_bytes = len(body)
         return bytes(body)
 
     # --- responding -------------------------------------------------------------------------------
@@ -142,7 +144,7 @@ class Http1Connection(asyncio.Protocol, ABC):
             self._send(h11.Data(data=_Pieces(pieces)))  # type: ignore[arg-type]
 
     def end_response(self) -> None:
-        self.owes_response = False
+        self.owes_response, self._handled_bytes = False, 0
         self._send(h11.EndOfMessage())
 
     def _send(self, event: h11.Event) -> None:
@@ -151,8 +153,8 @@ class Http1Connection(asyncio.Protocol, ABC):
             self.unsent_bytes += len(data)
         self.flush_soon()
 
-    def write(self) -> int:
-        """Write up to about `WRITE_BYTES`, and return how many bytes the connection buffers."""
+    def write(self) -> None:
+        """Write up to about `WRITE_BYTES`."""
         pieces, size = [], 0
         while self._unsent and size < WRITE_BYTES and not self.paused:
             pieces.append(self._unsent.popleft())
@@ -167,7 +169,17 @@ class Http1Connection(asyncio.Protocol, ABC):
             self._next_request()
         elif self._half_closed and self.is_idle():
             self.transport.close()
-        return self.unsent_bytes + len(self._body) + self._ahead_bytes
+
+    def buffered(self) -> tuple[int, int, int]:
+        """Return the bytes of incomplete requests, of the one in progress, and of the response."""
+        return len(self._body) + self._ahead_bytes, self._handled_bytes, self.unsent_bytes
+
+    def on_input_held(self, is_held: bool) -> None:
+        """Stop the request's deadline while it is the server that does not read."""
+        if is_held:
+            self.cancel_deadline()
+        elif not self._has_request:
+            self.start_deadline(self._request_s)
 
     def _next_request(self) -> None:
         if self._discarding and not self._half_closed and self.transport.can_write_eof():

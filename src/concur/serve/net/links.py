@@ -34,6 +34,7 @@ from concur.effects import CONGESTED_NS
 from concur.errors import BadInput
 from concur.serve.net.addresses import join_address
 from concur.serve.net.certificates import certificate_names
+from concur.serve.net.client_links import ClientMeter
 from concur.serve.net.frames import (
     CONTROL_BYTES_MAX,
     FRAGMENT_BYTES_MAX,
@@ -153,6 +154,7 @@ class Link(asyncio.Protocol):
         self._silent_rounds = 0
         self._pinged = False
         self._ping_at = 0
+        self._meter: ClientMeter | None = None
 
     @property
     def name(self) -> str:
@@ -239,6 +241,8 @@ class Link(asyncio.Protocol):
             if self._transport.is_closing():
                 return
             self._write_next()
+        if self._meter is not None:
+            self._meter.review()
 
     def _is_urgent_due(self) -> bool:
         return bool(self._urgent) and self._urgent[0][1] <= self._position
@@ -343,6 +347,8 @@ class Link(asyncio.Protocol):
         self.partial_bytes = partial_bytes
         if self.owner.partial_bytes > self.owner.limits.partial_bytes_max:
             self.owner.drop_the_largest()
+        if self._meter is not None:
+            self._meter.review()
 
     def _handle_control(self, message: ControlMessage) -> None:
         if isinstance(message, Refused):
@@ -434,6 +440,8 @@ class Link(asyncio.Protocol):
             self.host = where[0]
             self.address = join_address(*where[:2])
         self._transport.set_write_buffer_limits(WRITE_BUFFER_BYTES)
+        if self.owner.budget is not None and not self.dialled:
+            self._meter = ClientMeter(self, self._transport, self.owner.budget)
         set_options(transport.get_extra_info("socket"), _options(limits))
         self._deadline = self.owner.loop.call_later(limits.handshake_s, self._on_handshake_timeout)
         if not self.owner.admit(self):
@@ -456,6 +464,8 @@ class Link(asyncio.Protocol):
     def on_ping_round(self) -> None:
         """Run one ping round: drop the link if the peer has been silent for too long, else ping."""
         limits = self.owner.limits
+        if self._meter is not None and self._meter.is_waiting:
+            self._silent_rounds = 0
         self._silent_rounds += 1
         if self._silent_rounds > limits.silent_pings_max:
             self.timed_out = True
@@ -534,6 +544,7 @@ class Link(asyncio.Protocol):
         self._urgent.clear()
         self._urgent_bytes = 0
         self._set_partial_bytes(0)
+        self._meter = None
         if self.up:
             self.up = False
             self.owner.link_down(self)

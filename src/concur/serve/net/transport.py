@@ -30,6 +30,7 @@ import msgspec
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
+from concur.serve.net.budget import Budget
 from concur.serve.net.dialler import Dialler, Failure
 from concur.serve.net.frames import Hello
 from concur.serve.net.handshake import Identity, format_ids
@@ -107,6 +108,8 @@ class Transport:
         With TLS, require a peer's certificate to name every id that the peer claims.
     insecure : bool, default False
         Allow listening on a non-loopback address without mutual TLS.
+    budget : Budget, optional
+        Limits the memory of the links from processes that this one does not dial: its clients.
     log : logging.Logger, optional
         The logger for connection events.
     answer : callable, optional
@@ -141,6 +144,7 @@ class Transport:
     client_tls: ssl.SSLContext | None = None
     verify_names: bool = True
     insecure: bool = False
+    budget: Budget | None = None
     log: logging.Logger = get_logger("concur.serve.transport")  # noqa: RUF009  # shared
     answer: Callable[[bytes, frozenset[str] | None], bytes] | None = None
     restored: str | None = None
@@ -418,7 +422,7 @@ class Transport:
             # To preserve ordering, never use an incoming link from a process that we also dial:
             # frames on our own link could overtake those on it. For the same reason, use the oldest
             # candidate.
-            usable = usable or [link for link in candidates if not self._dials(link)]
+            usable = usable or [link for link in candidates if not self.dials(link)]
         link = usable[0] if usable else None
         before = self._out.get(id)
         if link is before:
@@ -438,7 +442,7 @@ class Transport:
         for other in dict.fromkeys(ids):
             self._choose(other)
 
-    def _dials(self, link: Link) -> bool:
+    def dials(self, link: Link) -> bool:
         """Return whether this transport dials any id hosted at the other end of `link`."""
         return any(id in self._diallers for id in link.ids)
 

@@ -86,6 +86,7 @@ class Admin:
         check_exposure(address, guarded, server="admin", needs=needs, insecure=security.insecure)
         self.readiness, self._tls = server.health.readiness, tls
         self.http = HttpServer(self.handle, limits, tls)
+        self.http.budget = server.budget
         self._routes: dict[str, tuple[str, bool, Handler]] = {
             # path: (method, whether it needs the token, handler)
             "/health": ("GET", False, self.health),

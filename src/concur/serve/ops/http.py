@@ -18,6 +18,7 @@ import msgspec
 
 from concur._internal.loggers import get_logger
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
+from concur.serve.net.budget import Budget
 from concur.serve.net.http import JSON, Http1Connection
 from concur.serve.net.resolve import bindable
 from concur.serve.system.environment import env
@@ -87,6 +88,8 @@ class HttpServer:
     def __init__(self, handler: Handler, limits: Limits, tls: ssl.SSLContext | None) -> None:
         self.handler, self.limits, self.tls = handler, limits, tls
         self.connections: dict[Connection, None] = {}
+        self.budget: Budget | None = None
+        """Counts what the connections hold. It never delays them, since they serve operators."""
         self._server: asyncio.Server | None = None
 
     async def listen(self, address: str) -> str:
@@ -141,6 +144,8 @@ class Connection(Http1Connection):
     def connection_lost(self, error: Exception | None) -> None:
         super().connection_lost(error)
         self.server.connections.pop(self, None)
+        if self.server.budget is not None:
+            self.server.budget.forget(self)
         if self._handler_task is not None:
             self._handler_task.cancel()
 
@@ -209,6 +214,17 @@ class Connection(Http1Connection):
     def flush_soon(self) -> None:
         if not self.transport.is_closing():
             self.write()
+            self.review()
+
+    def review(self) -> None:
+        if self.server.budget is not None and not self.transport.is_closing():
+            unsent = self.transport.get_write_buffer_size() if self.paused else 0
+            self.server.budget.update(self, sum(self.buffered()) + unsent)
+
+    def evict(self) -> str:
+        name = f"the admin client at {self._address('peername')}"
+        self.transport.abort()
+        return name
 
     def pause_writing(self) -> None:
         self.paused = True

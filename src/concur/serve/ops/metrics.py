@@ -169,6 +169,10 @@ def _network(server: "Server") -> Iterator[Metric]:
 
 
 def _clients(server: "Server") -> Iterator[Metric]:
+    for name, text, value in server.budget.gauges():
+        yield _gauge(name, text, value)
+    text = "Connections that the memory budget has delayed or closed."
+    yield _counters("client_buffer_events", text, "event", server.budget.counters)
     if server.redis is not None:
         gateway = server.redis.gateway
         yield _gauge("client_connections", "Connected Redis clients.", len(gateway.connections))

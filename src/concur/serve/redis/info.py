@@ -115,6 +115,8 @@ def _clients(conn: "RespConnection") -> Fields:
         "tracking_clients": 0,  # CLIENT TRACKING is not served
         "maxclients": gateway.limits.connections_max,
         "clients_held_bytes": gateway.held,
+        "clients_held_bytes_max": gateway.budget.limit,
+        "clients_waiting_for_memory": gateway.budget.waiting,
     }
 
 

@@ -82,6 +82,7 @@ def make_redis(server: Backend, clients_max: int, follow: Callable[[], bool]) ->
         state=state,
         gets_log=(lambda: server.gets_log) if server.protocol.tags.membership else None,
         follow=follow,
+        budget=server.budget,
     )
     gateway.takes_long = lambda: (
         server.upgrades.level >= QUOTAS

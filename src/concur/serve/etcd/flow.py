@@ -1,0 +1,126 @@
+"""Keep one etcd connection within the node's memory budget (`concur.serve.net.budget`).
+
+The budget's turns belong to connections, and a gRPC connection has many calls. While the budget is
+tight, its large responses are therefore built one at a time, and as fast as the client reads them.
+"""
+
+import weakref
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from concur.serve.net.addresses import join_address
+from concur.serve.net.budget import READ_BYTES, SMALL_BYTES
+
+if TYPE_CHECKING:
+    from concur.serve.etcd.calls import Call, Connection
+
+UNTRACKED_BYTES = 4096
+"""A connection that holds less is not reported to the budget."""
+CALL_BYTES = 1024
+"""The memory of a call that waits for room."""
+
+Resume = Callable[[], None]
+
+
+class Flow:
+    """Reports what a connection holds, and holds back its input and its large responses."""
+
+    def __init__(self, connection: "Connection") -> None:
+        self._connection: Connection = weakref.proxy(connection)  # no cycle (system/gc_tuning.py)
+        self._gateway, self._budget = connection.gateway, connection.gateway.budget
+        self.held = 0
+        self.running_bytes = 0
+        """Its requests that are in progress, and the responses that are being built."""
+        self.large: dict[Call, tuple[int, Resume | None]] = {}
+        """The calls that have asked for room, each with its size and, if it waits, a callback."""
+        self._is_reading = True
+
+    def admits(self, call: "Call", size: int, resume: Resume) -> bool:
+        """Return whether `call` may take `size` more bytes. If not, call `resume` when it may.
+
+        The call keeps its place until `release`, or until it ends.
+        """
+        if not (self._budget.is_tight and call.open):
+            return True
+        self.large[call] = size, self.large.get(call, (0, None))[1]
+        if self._report() and next(iter(self.large)) is call:
+            self._resume(call)  # other watchers of its stream may be waiting
+            return True
+        self.large[call] = size, resume
+        return False
+
+    def defers(self, call: "Call", result: object, retry: Resume) -> bool:
+        """Return True if the `result` of a read has no room. Then `retry` is called later."""
+        size = len(result) if isinstance(result, bytes) else 0
+        if size > SMALL_BYTES and not self.admits(call, size, retry):
+            return True
+        self.release(call)
+        return False
+
+    def release(self, call: "Call") -> None:
+        """Let the next call go on, unless `call` itself still waits."""
+        if call in self.large and self.large[call][1] is None:
+            self.forget(call)
+
+    def forget(self, call: "Call") -> None:
+        """Remove a call that has ended. If it waits, it is resumed, so that it can clean up."""
+        self._resume(call)
+        del self.large[call]
+        self._connection.flush_soon()
+
+    def update(self) -> None:
+        """Report to the budget, and resume the calls that have room now."""
+        if self._report() and self.large:
+            for call in [next(iter(self.large))] if self._budget.is_tight else self.large:
+                self._resume(call)
+
+    def _resume(self, call: "Call") -> None:
+        size, resume = self.large[call]
+        if resume is not None:
+            self.large[call] = size, None
+            self._gateway.loop.call_soon(resume)
+
+    def _report(self) -> bool:
+        """Update the budget, pause or resume reading, and return whether a response has room."""
+        connection, budget = self._connection, self._budget
+        if connection.transport.is_closing():
+            return False
+        partial, submitted, unsent = connection.buffered()
+        if connection.paused:  # otherwise it is little, and no callback would report its end
+            unsent += connection.transport.get_write_buffer_size()
+        held = partial + submitted + unsent + self.running_bytes + CALL_BYTES * len(self.large)
+        if held < UNTRACKED_BYTES and not (self.held or self.large):
+            return True
+        self.held = held if held >= UNTRACKED_BYTES or self.large else 0
+        # What the node or the client is about to release need not be added to.
+        most = budget.turn_bytes // 2 if budget.is_tight else budget.limit
+        is_receiving, reads = partial + submitted > SMALL_BYTES, submitted < most
+        size, resume = next(iter(self.large.values()), (0, None))
+        responds = size > 0 and unsent < most
+        wanted = size * responds + READ_BYTES * (is_receiving and reads)
+        is_busy = submitted > 0 or (responds and resume is None)
+        may_grow = budget.update(self, self.held, wanted, is_busy)
+        self._set_reading(reads and (may_grow or not is_receiving))
+        return may_grow and responds
+
+    def _set_reading(self, is_reading: bool) -> None:
+        connection, was_reading = self._connection, self._is_reading
+        if connection.transport.is_closing():
+            return
+        self._is_reading = is_reading
+        if not is_reading:  # each time, since `resume_writing` undoes it
+            connection.transport.pause_reading()
+        elif not (was_reading or connection.paused):
+            connection.transport.resume_reading()
+        if is_reading != was_reading:
+            connection.on_input_held(not is_reading)
+
+    def review(self) -> None:
+        self.update()
+
+    def evict(self) -> str:
+        connection = self._connection
+        where = connection.transport.get_extra_info("peername")
+        self._gateway.counters["evicted"] += 1
+        connection.transport.abort()
+        return f"the etcd client at {join_address(*where[:2]) if where else 'an unknown address'}"
