@@ -59,6 +59,7 @@ from concur.node import Config, Node
 from concur.parts.transfer import Lent, TakeSnapshot
 from concur.runtime.addresses import recipients
 from concur.runtime.durable import restored
+from concur.serve.net.repeats import LARGE_BYTES, topic_of
 from concur.serve.net.thrifty import ThriftySender
 from concur.serve.ops.profiler import framed
 from concur.serve.ops.watchdog import Watchdog
@@ -480,6 +481,10 @@ class Host:
         if message is not last:
             data = encode(message)
             self._encoded = message, data
+        topic = topic_of(self.group, message) if len(data) > LARGE_BYTES else ""
+        if topic and self.network.is_congested(name, topic):
+            self.counters["dropped: a copy is still queued"] += 1
+            return
         urgent = message.is_urgent and slot.role.links == "datagram"
         if not self.network.send(self.group, source, name, path, data, urgent):
             self.counters["dropped: no link, or it is full"] += 1
