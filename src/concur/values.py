@@ -5,7 +5,7 @@ and the collections of this module and of `concur.logs`. Plain frozensets and di
 because equal ones may iterate in different orders, which would make a run depend on PYTHONHASHSEED.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from operator import itemgetter
 from typing import Any, Generic, TypeVar, overload
 
@@ -183,16 +183,21 @@ class Map(Generic[K, V]):
         bound = dict(pairs)
         return _map(self._items.update(bound), _link(self._recent, tuple(bound))) if bound else self
 
-    def exchange(self, pairs: dict[K, V]) -> "tuple[Map[K, V], list[V | None]]":
+    def exchange(
+        self, pairs: dict[K, V], removed: Sequence[K] = ()
+    ) -> "tuple[Map[K, V], list[V | None]]":
         """Return `update(pairs)` and the keys' previous values, with None for absent keys.
+
+        The result also lacks the keys `removed`, which must differ from each other and from those
+        of `pairs`.
 
         This is faster than `update` on a large map if each call is made on the result of the
         previous one. The result retains every value that later exchanges overwrite, so
         call `settle` on a version that is kept for long.
         """
         items: Any
-        items, old = Transient.exchange(self._items, pairs)
-        return _map(items, _link(self._recent, tuple(pairs))), old
+        items, old = Transient.exchange(self._items, pairs, removed)
+        return _map(items, _link(self._recent, (*pairs, *removed))), old
 
     def settle(self) -> None:
         """Detach a result of `exchange` from later versions. The contents do not change."""

@@ -188,7 +188,7 @@ def test_a_batch_of_any_length_is_an_array(count: int) -> None:
 @pytest.mark.parametrize("ticks", [(), (redis.Tick(500),), (redis.Tick(5000),)])
 @given(st.lists(st.sampled_from([b"a", b"b", b"b", b"expires", b"new"]), min_size=2), st.booleans())
 @settings(max_examples=scaled(25, 100), deadline=None)
-def test_the_fast_path_for_gets_and_sets_gives_the_same_results(
+def test_a_batch_of_gets_or_sets_gives_the_results_of_its_commands(
     ticks: tuple[redis.Tick, ...], keys: list[bytes], sets: bool
 ) -> None:
     inner = Redis()
@@ -196,11 +196,9 @@ def test_the_fast_path_for_gets_and_sets_gives_the_same_results(
     state = bind(state, b"expires", b"3", at_ms=1000)
     asked = tuple(redis.Set(k, b"%d" % at) if sets else redis.Get(k) for at, k in enumerate(keys))
     asked = (*ticks, *asked)
-    found = inner.run_all(state, asked, 1 << 20)
+    found = Batch(inner).apply(state, asked)
     after, results = state, []
     for command in asked:
         after, result = inner.run(after, inner.encode(command))
         results.append(result)
-    is_fast = sets or (not ticks and set(keys) <= {b"a", b"b"})
-    assert found == ((after, tuple(results)) if is_fast else None)
-    assert inner.run_all(state, asked, sum(map(len, results))) is None
+    assert found == (after, tuple(results))

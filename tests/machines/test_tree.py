@@ -79,4 +79,4 @@ def test_every_empty_key_is_the_same() -> None:
     other = b"x" * int("0")  # not the interpreter's shared empty string
     held = EMPTY.update({b"": b"1"}).update({other: b"2"})
     assert (held.slice(), held.get(other)) == ([b"", b"2"], b"2")
-    assert pages.find(pages.exchange(b"", other, b"1")[0], other) == b"1"
+    assert pages.find(pages.with_value(b"", other, b"1"), other) == b"1"

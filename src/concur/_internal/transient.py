@@ -9,7 +9,8 @@ behaves as an immutable map.
 Source: Baker, "Shallow binding makes functional arrays fast", SIGPLAN Notices 26(8), 1991.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from itertools import repeat
 from typing import Any
 
 import immutables
@@ -32,19 +33,25 @@ class Transient:
         self._overwritten: tuple[tuple[Any, ...], list[Any]] = (), []  # undo record: keys, values
 
     @staticmethod
-    def exchange(items: "Trie | Transient", pairs: dict[Any, Any]) -> "tuple[Transient, list[Any]]":
-        """Return `items` updated with `pairs`, and the previous values (None for absent keys)."""
+    def exchange(
+        items: "Trie | Transient", pairs: dict[Any, Any], removed: Sequence[Any] = ()
+    ) -> "tuple[Transient, list[Any]]":
+        """Return `items` with `pairs` and without the other keys `removed`, and the previous values
+        of `pairs` (None for absent keys).
+        """
         before = items if isinstance(items, Transient) else Transient(items)
         nodes = before._readable()
-        old = list(map(nodes.get, pairs))
+        keys = (*pairs, *filter(nodes.__contains__, removed))
+        kept = list(map(nodes.get, keys, repeat(_ABSENT)))
         if isinstance(nodes, immutables.Map):
             after = Transient(nodes.mutate())
         else:
             after = Transient(nodes)
-            kept = [nodes.get(key, _ABSENT) for key in pairs] if None in old else old[:]
-            before._nodes, before._newer, before._overwritten = None, after, (tuple(pairs), kept)
+            before._nodes, before._newer, before._overwritten = None, after, (keys, kept)
         after._nodes.update(pairs)
-        return after, old
+        for key in keys[len(pairs) :]:
+            del after._nodes[key]
+        return after, [None if each is _ABSENT else each for each in kept[: len(pairs)]]
 
     def settled(self) -> Trie:
         """Return this version as an immutable trie, and drop its references to newer versions."""

@@ -1,19 +1,29 @@
 cimport cython
 
 cdef unsigned char _BIN_8
+cdef object _encode
 
 @cython.final
+@cython.no_gc
 cdef class Tree:
-    cdef readonly tuple children, firsts, large, starts
+    cdef readonly tuple children, firsts, large
     cdef readonly bytes data, first
     cdef readonly Py_ssize_t size, volume
 
     cdef list _flat(self)
-    @cython.locals(leaf=Tree, base=Py_ssize_t, low=Py_ssize_t, high=Py_ssize_t, at=Py_ssize_t)
+    @cython.locals(child=Tree, base=Py_ssize_t)
+    cdef list _within(self, Py_ssize_t start, Py_ssize_t stop)
     cpdef list slice(self, start=*, stop=*)
-    @cython.locals(child=Tree, low=Py_ssize_t, high=Py_ssize_t, size=Py_ssize_t)
+    @cython.locals(child=Tree, base=Py_ssize_t, at=Py_ssize_t)
+    cdef _collect(self, Py_ssize_t start, Py_ssize_t stop, list flat)
+    @cython.locals(child=Tree, base=Py_ssize_t, total=Py_ssize_t)
+    cpdef Py_ssize_t weight(self, Py_ssize_t start, Py_ssize_t stop) except -1
+    @cython.locals(child=Tree, at=Py_ssize_t, base=Py_ssize_t, size=Py_ssize_t)
     cdef list _splice(self, Py_ssize_t start, Py_ssize_t stop, flat)
-    @cython.locals(node=Tree, base=Py_ssize_t)
+    @cython.locals(old=Tree, new=Tree, node=Tree)
+    cdef list _replaced(self, Py_ssize_t at, list nodes)
+    cdef Py_ssize_t _child_for(self, bytes key) except -1
+    @cython.locals(node=Tree, child=Tree, rank=Py_ssize_t, at=Py_ssize_t)
     cpdef rank(self, bytes key)
     @cython.locals(node=Tree, at=Py_ssize_t)
     cpdef get(self, bytes key)
@@ -28,6 +38,10 @@ cdef list _unpacked(bytes data, Py_ssize_t size)
 cdef Py_ssize_t _end(bytes data, Py_ssize_t at) except -1
 cdef bytes _string(bytes data, Py_ssize_t at)
 cdef Py_ssize_t _skip(bytes data, Py_ssize_t at, Py_ssize_t count) except -1
+@cython.locals(begin=Py_ssize_t, length=Py_ssize_t, index=Py_ssize_t)
+cdef Py_ssize_t _compare(bytes data, Py_ssize_t at, bytes key) except? -2
+@cython.locals(total=Py_ssize_t)
+cdef Py_ssize_t _length(flat) except -1
 cdef Py_ssize_t _seek(bytes data, Py_ssize_t at, bytes key) except -1
 cdef list _leaves_of(bytes data, Py_ssize_t size)
 @cython.locals(leaf=Tree, size=Py_ssize_t)

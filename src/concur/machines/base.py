@@ -325,6 +325,15 @@ class Machine(Generic[S, C]):
         """
         return None
 
+    def _apply_run(
+        self, state: S, commands: tuple[C, ...], start: int, bytes_max: int
+    ) -> tuple[S, list[bytes]]:
+        """Apply as many of `commands` from index `start` on as can share one short step, if any.
+
+        Return the state and their encoded results. The run ends once these reach `bytes_max`.
+        """
+        return state, []
+
     def encode_result(self, result: Any) -> bytes:
         """Encode a result or a `MachineError`. Raises BadInput for a type that `apply` may not
         return.

@@ -134,19 +134,24 @@ class Batch(Machine[S, tuple[Any, ...]]):
 
     def apply_steps(self, state: S, command: tuple[Any, ...]) -> Steps[tuple[S, tuple[bytes, ...]]]:
         inner = self.inner
-        apply, has_steps = inner.apply, inner._has_steps
         results: list[bytes] = []
-        size, most = 0, RESULT_BYTES_MAX
-        if 1 < len(command) <= AT_ONCE_MAX and (done := inner.run_all(state, command, most)):
+        left = RESULT_BYTES_MAX
+        if 1 < len(command) <= AT_ONCE_MAX and (done := inner.run_all(state, command, left)):
             return done
-        for each in command:
+        while len(results) < len(command) and left > 0:
             if results:
                 yield
+            state, run = inner._apply_run(state, command, len(results), left)
+            if run:
+                results += run
+                left -= sum(map(len, run))
+                continue
+            each = command[len(results)]
             try:
                 if type(each) is Malformed:
                     raise BadInput(each.words)
-                steps = inner.apply_steps(state, each) if has_steps else None
-                state, result = apply(state, each) if steps is None else (yield from steps)
+                steps = inner.apply_steps(state, each) if inner._has_steps else None
+                state, result = inner.apply(state, each) if steps is None else (yield from steps)
                 encoded = _NONE if result is None else _encode(result)
             except (MemoryError, RolledBack):
                 raise
@@ -155,9 +160,7 @@ class Batch(Machine[S, tuple[Any, ...]]):
             except Exception as error:
                 encoded = inner.encode_error(error)
             results.append(encoded)
-            size += len(encoded)
-            if size >= most:
-                break
+            left -= len(encoded)
         return state, tuple(results)
 
     def query_each(self, query: Callable[[bytes], bytes], body: bytes) -> bytes:

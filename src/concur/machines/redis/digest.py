@@ -14,7 +14,7 @@ from concur.machines.digest import entries
 from concur.machines.redis.collections import pairs
 from concur.machines.redis.key_table import PACKED_BYTES_MAX, page_of
 from concur.machines.redis.keyspace import EXPIRY_SHARDS, EXPIRY_SHIFT, Keyspace
-from concur.machines.redis.pages import LOOSE, Expiring, exchange, find, keys_of
+from concur.machines.redis.pages import LOOSE, Expiring, find, keys_of, unpack_numbers, with_value
 from concur.machines.redis.values import CHECKSUM_BYTES, type_name
 
 VERSION = 1
@@ -46,7 +46,7 @@ def _keys(database: int, space: Keyspace) -> Iterator[Any]:
     unswept: set[int] = set()
     for bucket, numbers in entries(space.by_expiry):
         if bucket // EXPIRY_SHARDS <= space.now_ms >> EXPIRY_SHIFT:
-            unswept.update(memoryview(numbers).cast("I"))
+            unswept.update(unpack_numbers(numbers))
         yield None
     for number, page in entries(table.pages):
         for key in keys_of(page) if number in unswept else loose.get(number, ()):
@@ -57,9 +57,9 @@ def _keys(database: int, space: Keyspace) -> Iterator[Any]:
                 (stored.value, stored.at_ms) if type(stored) is Expiring else (stored, None)
             )
             if at_ms is not None and at_ms <= space.now_ms:
-                page, live = exchange(page, key, None)[0], live - 1
+                page, live = with_value(page, key, None), live - 1
             elif type(value) is bytes and len(value) <= PACKED_BYTES_MAX:
-                page = exchange(page, key, stored)[0]
+                page = with_value(page, key, stored)
             else:
                 yield from _large((database, key, at_ms), value)
         yield ("page", database, number, page) if page else None

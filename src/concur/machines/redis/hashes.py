@@ -1,6 +1,5 @@
 """The hash commands of the Redis machine."""
 
-from collections.abc import Mapping
 from itertools import chain
 
 from concur._internal.steps import Steps, map_pages
@@ -19,15 +18,6 @@ SMALL_FIELDS_MAX, SMALL_BYTES_MAX = 128, 64 << 10
 
 def _fields(state: Keyspace, key: bytes) -> Tree:
     return load(state, key, "hash").items
-
-
-def _change(state: Keyspace, key: bytes, changes: Mapping[bytes, bytes | None]) -> Applied:
-    """Set or remove fields, and return by how many their number has changed."""
-    before = _fields(state, key)
-    after = before.update({placed(field): value for field, value in changes.items()})
-    count = abs(len(after) - len(before))
-    unchanged = not count and all(value is None for value in changes.values())
-    return state if unchanged else store(state, key, Collection("hash", after)), count
 
 
 def _get(state: Keyspace, c: cmd.HashGet) -> Applied:
@@ -68,26 +58,39 @@ def _field_length(state: Keyspace, c: cmd.HashFieldLength) -> Applied:
 
 
 def _set(state: Keyspace, c: cmd.HashSet) -> Applied:
-    fields = _fields(state, c.key)
-    pairs = [pair for pair in c.items if not c.absent or fields.get(placed(pair[0])) is None]
-    return _change(state, c.key, dict(pairs))
+    before = _fields(state, c.key)
+    changes = {}
+    for field, value in c.items:
+        if not c.absent or before.get(placed(field)) is None:
+            changes[placed(field)] = value
+    if not changes:
+        return state, 0
+    after = before.update(changes)
+    return store(state, c.key, Collection("hash", after)), after.size - before.size
+
+
+def _delete(state: Keyspace, c: cmd.HashDelete) -> Applied:
+    before = _fields(state, c.key)
+    after = before.update(dict.fromkeys(map(placed, c.fields)))
+    count = before.size - after.size
+    return store(state, c.key, Collection("hash", after)) if count else state, count
 
 
 def _incr(state: Keyspace, c: cmd.HashIncrBy) -> Applied:
-    old = _fields(state, c.key).get(placed(c.field))
-    total = add_integer(old, c.by, "hash value is not an integer")
-    return _change(state, c.key, {c.field: b"%d" % total})[0], total
+    fields, name = _fields(state, c.key), placed(c.field)
+    total = add_integer(fields.get(name), c.by, "hash value is not an integer")
+    return store(state, c.key, Collection("hash", fields.put(name, b"%d" % total))), total
 
 
 def _incr_float(state: Keyspace, c: cmd.HashIncrByFloat) -> Applied:
     add_float(None, c.by)  # Redis checks the increment before the type
-    total = add_float(_fields(state, c.key).get(placed(c.field)), c.by, "hash value is not a float")
-    return _change(state, c.key, {c.field: total})[0], total
+    fields, name = _fields(state, c.key), placed(c.field)
+    total = add_float(fields.get(name), c.by, "hash value is not a float")
+    return store(state, c.key, Collection("hash", fields.put(name, total))), total
 
 
 HANDLERS: Handlers = {
     cmd.HashGet: _get, cmd.HashFieldLength: _field_length, cmd.HashSet: _set, cmd.HashIncrBy: _incr,
-    cmd.HashIncrByFloat: _incr_float, cmd.HashItems: _items,
+    cmd.HashIncrByFloat: _incr_float, cmd.HashItems: _items, cmd.HashDelete: _delete,
     cmd.HashLength: lambda state, c: (state, len(_fields(state, c.key))),
-    cmd.HashDelete: lambda state, c: _change(state, c.key, dict.fromkeys(c.fields)),
 }  # fmt: skip

@@ -5,6 +5,10 @@ fall into scan buckets by checksum. SCAN visits the buckets in order, so its cur
 number, needs no server-side state, and misses no key that exists throughout the scan. `by_expiry`
 buckets the keys that have a TTL by expiry time.
 
+**Drafts.** A `Draft` collects writes to a keyspace in place, and builds the next version from all
+of them at once. `value_at`, `expiry_at`, `bind`, `rebind` and `unbind` also take a draft, which
+they change and return. Only `concur.machines.redis.runs` passes one to the handlers of commands.
+
 **Databases.** The machine's state is the keyspace of database 0. It also holds the other
 `databases`, which have the same time, and the state that all of them share.
 
@@ -20,20 +24,30 @@ Time never goes back while any key has a TTL. Otherwise the time is unobservable
 that one tick from a clock that was a year ahead does not break TTLs for the following year.
 """
 
-from array import array
-from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
 from hashlib import sha256
 from typing import Any
+from zlib import crc32
 
 import msgspec
 from msgspec.structs import replace
 
 from concur._internal.steps import Steps
-from concur.machines.redis.key_table import PAGES, KeyTable, page_of
-from concur.machines.redis.pages import Expiring
+from concur.machines.redis import key_table
+from concur.machines.redis.key_table import PACKED_BYTES_MAX, PAGES, KeyTable, Stored
+from concur.machines.redis.pages import (
+    KEY_BYTES,
+    LOOSE,
+    Expiring,
+    find,
+    size_of,
+    unpack_numbers,
+    with_number,
+    with_value,
+    without_number,
+)
 from concur.machines.redis.values import Shared, Value
-from concur.values import Map
+from concur.values import Map, MapDelta
 
 EXPIRY_SHIFT = 6
 """Keys that expire within the same 64 ms are swept together."""
@@ -55,7 +69,7 @@ transactions that still watch those keys fail.
 """
 
 Index = Map[int, bytes]
-"""The page number of each key in a bucket, as a sorted `array("I")`. Empty buckets are removed."""
+"""The page number of each key in a bucket, as `pages.pack_numbers` lists them. None is empty."""
 
 
 class Keyspace(msgspec.Struct, frozen=True, array_like=True):
@@ -78,18 +92,178 @@ Handlers = dict[type, Callable[[Keyspace, Any], Applied | Steps[Applied]]]
 """The function that applies each type of command. One that may take long is a generator."""
 
 
+class _Changes:
+    """The pending changes to a `Map`. None stands for an absent key."""
+
+    __slots__ = ("_base", "_get", "_pending")
+
+    def __init__(self, base: Map[Any, Any]) -> None:
+        self._base = base
+        self._get = base._items.get  # quicker than `Map.get`, and valid until the next `exchange`
+        self._pending: dict[Any, Any] = {}
+
+    def get(self, key: Any) -> Any:
+        return self._pending[key] if key in self._pending else self._get(key)
+
+    def put(self, key: Any, value: Any) -> None:
+        self._pending[key] = value
+
+    def applied(self, reuse: bool) -> Map[Any, Any]:
+        pending, base = self._pending, self._base
+        if not pending:
+            return base
+        removed = [key for key, value in pending.items() if value is None]
+        for key in removed:
+            del pending[key]
+        if reuse:
+            return base.exchange(pending, removed)[0]
+        present = tuple([key for key in removed if key in base])
+        return base.patch(MapDelta(tuple(pending.items()), present))
+
+
+class Draft:
+    """The next version of `space`, which is changed in place. `writes` counts the changes.
+
+    A draft must be frozen or dropped before other code can run: it does not survive a pause.
+    """
+
+    __slots__ = (
+        "_buckets", "_count", "_expiring", "_is_loose", "_key", "_loose", "_loose_count", "_pages",
+        "_size", "_space", "_stored", "_watched", "lifted", "now_ms", "writes",
+    )  # fmt: skip
+
+    def __init__(self, space: Keyspace) -> None:
+        table = space.values
+        self.now_ms, self.lifted, self.writes = space.now_ms, space.lifted, 0
+        self._space, self._watched, self._expiring = space, space.watched, space.expiring
+        self._loose, self._pages = _Changes(table.loose), _Changes(table.pages)
+        self._buckets = _Changes(space.by_expiry)
+        self._count, self._size, self._loose_count = table.count, table.size, len(table.loose)
+        # The last key that was looked up: a command reads and writes its key several times.
+        self._key: bytes | None = None
+        self._stored: Any = None
+        self._is_loose = False
+
+    def freeze(self, reuse: bool) -> Keyspace:
+        """Return the new version, and end the draft.
+
+        With `reuse` it takes over the nodes of the old one, as `Map.exchange` describes.
+        """
+        if not self.writes:
+            return self._space
+        loose, packed = self._loose.applied(reuse), self._pages.applied(reuse)
+        return replace(
+            self._space, values=KeyTable(loose, packed, self._count, self._size),
+            by_expiry=self._buckets.applied(reuse), expiring=self._expiring, watched=self._watched,
+        )  # fmt: skip
+
+    def get(self, key: bytes) -> Stored | None:
+        """Return what is stored at `key`, even if it has expired."""
+        if key is not self._key:
+            self._key, self._stored = key, self._loose.get(key)
+            self._is_loose = self._stored is not None
+            if not self._is_loose and self._count > self._loose_count:
+                self._stored = find(self._pages.get(_page_of(key)) or b"", key)
+        stored: Stored | None = self._stored
+        return stored
+
+    def bind(self, key: bytes, value: Value, at_ms: int | None) -> None:
+        if self._watched is not None:
+            self._unwatch(key)
+        if at_ms is None:
+            self._put(key, value)
+        elif at_ms > self.now_ms:
+            self._put(key, Expiring(value, at_ms))
+        else:
+            self.unbind(key)
+
+    def unbind(self, key: bytes) -> None:
+        old = self.get(key)
+        if old is None:
+            return
+        if self._is_loose:
+            self._loose.put(key, None)
+            self._loose_count -= 1
+        self._put_in_page(key, None)
+        self._count -= 1
+        self._size -= KEY_BYTES + len(key) + size_of(old)
+        self._is_loose = False
+        self._finish_write(key, old, None)
+
+    def _put(self, key: bytes, new: Stored) -> None:
+        old = self.get(key)
+        if self._is_loose:  # it stays loose, so its page does not change
+            self._loose.put(key, new)
+        elif self._loose_count >= key_table.LOOSE_MAX and _fits_in_page(new):
+            self._put_in_page(key, new)
+        else:
+            self._put_in_page(key, LOOSE)
+            self._loose.put(key, new)
+            self._loose_count += 1
+            self._is_loose = True
+        if old is None:
+            self._count += 1
+            self._size += KEY_BYTES + len(key) + size_of(new)
+        else:
+            self._size += size_of(new) - size_of(old)
+        self._finish_write(key, old, new)
+
+    def _put_in_page(self, key: bytes, value: Any) -> None:
+        number = _page_of(key)
+        page = with_value(self._pages.get(number) or b"", key, value)
+        self._pages.put(number, page or None)
+
+    def _finish_write(self, key: bytes, old: Stored | None, new: Stored | None) -> None:
+        """Note that `key`, which was looked up last, has changed, and update the expiry index."""
+        self._stored = new
+        self.writes += 1
+        old_ms, new_ms = _expiry_of(old), _expiry_of(new)
+        if old_ms == new_ms:
+            return
+        page = _page_of(key)
+        if old_ms is not None:
+            number = expiry_bucket(old_ms, page)
+            self._buckets.put(number, without_number(self._buckets.get(number), page) or None)
+            self._expiring -= 1
+        if new_ms is not None:
+            number = expiry_bucket(new_ms, page)
+            self._buckets.put(number, with_number(self._buckets.get(number) or b"", page))
+            self._expiring += 1
+
+    def _unwatch(self, key: bytes) -> None:
+        assert self._watched is not None
+        if (name := _watch_name(key)) in self._watched:
+            self._watched = self._watched.remove(name) or None
+            self.writes += 1
+
+
+def _page_of(key: bytes) -> int:
+    return crc32(key) % key_table.PAGES
+
+
+def _expiry_of(stored: Stored | None) -> int | None:
+    return stored.at_ms if type(stored) is Expiring else None
+
+
+def _fits_in_page(stored: Stored) -> bool:
+    string = stored.value if type(stored) is Expiring else stored
+    return type(string) is bytes and len(string) <= PACKED_BYTES_MAX
+
+
+def _stored_at(space: Any, key: bytes) -> Stored | None:
+    if type(space) is not Draft:
+        stored: Stored | None = space.values.get(key)
+        return stored
+    draft = space
+    return draft.get(key)
+
+
 def value_at(space: Keyspace, key: bytes) -> Value | None:
     """Return the value of `key`, or None if it is absent or expired."""
-    found = space.values.get(key)
+    found = _stored_at(space, key)
     if type(found) is Expiring:
         return found.value if found.at_ms > space.now_ms else None
     return found  # type: ignore[return-value]
-
-
-def plain_strings(space: Keyspace, keys: Iterable[bytes]) -> list[bytes] | None:
-    """Return the values of `keys` if all are strings without a TTL, or else None."""
-    found = space.values.get_all(keys)
-    return found if set(map(type, found)) == {bytes} else None  # type: ignore[return-value]
 
 
 def key_counts(space: Keyspace) -> tuple[int, int]:
@@ -104,61 +278,47 @@ def key_total(state: Keyspace) -> int:
 
 def expiry_at(space: Keyspace, key: bytes) -> int | None:
     """Return the expiry time of an existing key, or None if it has no TTL."""
-    found = space.values.get(key)
-    return found.at_ms if type(found) is Expiring else None
+    return _expiry_of(_stored_at(space, key))
+
+
+def _open(space: Any) -> Draft:
+    return space if type(space) is Draft else Draft(space)
+
+
+def _close(draft: Draft, space: Any) -> Keyspace:
+    """Return the result of a write to `draft`, which `_open` has returned for `space`."""
+    after: Keyspace = space if draft is space else draft.freeze(False)
+    return after
 
 
 def bind(space: Keyspace, key: bytes, value: Value, at_ms: int | None = None) -> Keyspace:
     """Return a keyspace with `key` set to `value`, expiring at `at_ms` if that is given."""
-    if space.watched is not None:
-        space = _unwatch(space, (key,))
-    values = space.values
-    if at_ms is None and not space.expiring:  # fast path: no TTL to add or to remove
-        return replace(space, values=values.put(key, value))
-    old = values.get(key)
-    if at_ms is not None and at_ms <= space.now_ms:
-        return unbind(space, key)
-    by_expiry, expiring = space.by_expiry, space.expiring
-    if type(old) is Expiring:
-        by_expiry = _remove(by_expiry, old.at_ms, key)
-        expiring -= 1
-    if at_ms is not None:
-        by_expiry = _add(by_expiry, at_ms, key)
-        expiring += 1
-    values = values.put(key, value if at_ms is None else Expiring(value, at_ms))
-    return replace(space, values=values, by_expiry=by_expiry, expiring=expiring)
+    draft = _open(space)
+    draft.bind(key, value, at_ms)
+    return _close(draft, space)
 
 
 def rebind(space: Keyspace, key: bytes, value: Value) -> Keyspace:
     """Replace the value of `key` and keep its expiry time, unless it has already expired."""
-    at_ms = expiry_at(space, key)
-    return bind(space, key, value, at_ms if at_ms is None or at_ms > space.now_ms else None)
+    draft = _open(space)
+    at_ms = _expiry_of(draft.get(key))
+    draft.bind(key, value, at_ms if at_ms is None or at_ms > draft.now_ms else None)
+    return _close(draft, space)
 
 
 def bind_all(space: Keyspace, pairs: dict[bytes, bytes]) -> Keyspace:
     """Return a keyspace with all `pairs` set, without TTLs."""
-    if space.watched is not None:
-        space = _unwatch(space, pairs)
-    values, before = space.values.exchange(pairs)
-    by_expiry, expiring = space.by_expiry, space.expiring
-    if expiring:
-        for key, old in zip(pairs, before, strict=True):
-            if type(old) is Expiring:
-                by_expiry = _remove(by_expiry, old.at_ms, key)
-                expiring -= 1
-    return replace(space, values=values, by_expiry=by_expiry, expiring=expiring)
+    draft = Draft(space)
+    for key, value in pairs.items():
+        draft.bind(key, value, None)
+    return draft.freeze(True)
 
 
 def unbind(space: Keyspace, key: bytes) -> Keyspace:
     """Return a keyspace without `key`."""
-    old = space.values.get(key)
-    if old is None:
-        return space
-    by_expiry, expiring = space.by_expiry, space.expiring
-    if type(old) is Expiring:
-        by_expiry = _remove(by_expiry, old.at_ms, key)
-        expiring -= 1
-    return replace(space, values=space.values.remove(key), by_expiry=by_expiry, expiring=expiring)
+    draft = _open(space)
+    draft.unbind(key)
+    return _close(draft, space)
 
 
 def cleared(space: Keyspace) -> Keyspace:
@@ -168,9 +328,9 @@ def cleared(space: Keyspace) -> Keyspace:
 
 def settle(space: Keyspace) -> None:
     """Detach `space` from its later versions, so that keeping it does not keep them alive."""
-    space.values.settle()
-    for other in space.databases.values():
-        other.values.settle()
+    for each in (space, *space.databases.values()):
+        each.values.settle()
+        each.by_expiry.settle()
 
 
 # --- databases ------------------------------------------------------------------------------------
@@ -224,14 +384,6 @@ def watch(space: Keyspace, keys: Iterable[bytes], number: int) -> Keyspace:
     return replace(space, watched=watched or None)
 
 
-def _unwatch(space: Keyspace, keys: Iterable[bytes]) -> Keyspace:
-    watched = space.watched
-    assert watched is not None
-    for key in keys:
-        watched = watched.discard(key if len(key) < _NAME_BYTES else _watch_name(key))
-    return space if watched is space.watched else replace(space, watched=watched or None)
-
-
 _NAME_BYTES = 128
 
 
@@ -267,15 +419,21 @@ def _advance(space: Keyspace, now_ms: int, left: int) -> tuple[Keyspace, int]:
     horizon = now_ms >> EXPIRY_SHIFT
     if not space.expiring:
         return replace(space, now_ms=now_ms, horizon=horizon), left
+    if horizon <= space.horizon:  # most ticks fall into the same interval as the last one
+        return replace(space, now_ms=now_ms), left
+    expired: list[bytes] = []
     for number in _buckets_before(space, horizon):
-        pages = memoryview(space.by_expiry[number]).cast("I")
-        for key in _keys_of(space, number, pages[:left])[:left]:
-            space = unbind(space, key)
-        left -= len(pages)
+        numbers = unpack_numbers(space.by_expiry[number])
+        expired += _keys_of(space, number, numbers[:left])[:left]
+        left -= len(numbers)
         if left < 0:
             horizon = number // EXPIRY_SHARDS
             break
-    return replace(space, now_ms=now_ms, horizon=max(horizon, space.horizon)), max(left, 0)
+    draft = Draft(space)
+    for key in expired:
+        draft.unbind(key)
+    horizon = max(horizon, space.horizon)
+    return replace(draft.freeze(False), now_ms=now_ms, horizon=horizon), max(left, 0)
 
 
 def due(state: Keyspace, now_ms: int) -> bool:
@@ -296,11 +454,11 @@ def _buckets_before(space: Keyspace, end: int) -> Iterator[int]:
     return (number for number in range(begin, end) if number in by_expiry)
 
 
-def _keys_of(space: Keyspace, number: int, pages: Iterable[int]) -> list[bytes]:
-    """Return the keys in `pages` that belong to the expiry bucket `number`."""
+def _keys_of(space: Keyspace, number: int, numbers: Iterable[int]) -> list[bytes]:
+    """Return the keys in the pages `numbers` that belong to the expiry bucket `number`."""
     return [
         key
-        for page in dict.fromkeys(pages)
+        for page in dict.fromkeys(numbers)
         for key in space.values.keys_in(page)
         if (at_ms := expiry_at(space, key)) is not None and expiry_bucket(at_ms, page) == number
     ]
@@ -309,24 +467,6 @@ def _keys_of(space: Keyspace, number: int, pages: Iterable[int]) -> list[bytes]:
 def expiry_bucket(at_ms: int, page: int) -> int:
     """Return the number of the bucket for a key in `page` that expires at `at_ms`."""
     return (at_ms >> EXPIRY_SHIFT) * EXPIRY_SHARDS + page * EXPIRY_SHARDS // PAGES
-
-
-def _add(index: Index, at_ms: int, key: bytes) -> Index:
-    page = page_of(key)
-    number = expiry_bucket(at_ms, page)
-    pages = memoryview(index.get(number, b"")).cast("I")
-    at = bisect_left(pages, page)
-    return index.put(number, b"".join((pages[:at], array("I", (page,)), pages[at:])))
-
-
-def _remove(index: Index, at_ms: int, key: bytes) -> Index:
-    page = page_of(key)
-    number = expiry_bucket(at_ms, page)
-    pages = memoryview(index[number]).cast("I")
-    if len(pages) == 1:
-        return index.remove(number)
-    at = bisect_left(pages, page)
-    return index.put(number, b"".join((pages[:at], pages[at + 1 :])))
 
 
 # --- scans ----------------------------------------------------------------------------------------

@@ -3,8 +3,6 @@
 from collections.abc import Sequence
 from itertools import islice
 
-from msgspec.structs import replace
-
 from concur._internal.steps import Steps
 from concur.machines.base import Refused
 from concur.machines.redis import commands as cmd
@@ -12,18 +10,23 @@ from concur.machines.redis.collections import indexes, load, read, read_steps, s
 from concur.machines.redis.commands import WRITTEN_MAX
 from concur.machines.redis.keyspace import Applied, Handlers, Keyspace
 from concur.machines.redis.limits import bounded, limited
-from concur.machines.redis.tree import flatten
+from concur.machines.redis.tree import EMPTY
 from concur.machines.redis.unlimited import use_exemption
 from concur.machines.redis.values import Collection
 
 
-def _spliced(held: Collection, start: int, stop: int, items: Sequence[bytes] = ()) -> Collection:
-    return replace(held, items=held.items.splice(start, stop, flatten([b""] * len(items), items)))
+def _spliced(
+    held: Collection, start: int, stop: int, items: Sequence[bytes] = (), shift: int = 0
+) -> Collection:
+    """Return the list with `items` in place of a range, and `shift` added to its first index."""
+    flat = [b""] * (2 * len(items))
+    flat[1::2] = items
+    return Collection("list", held.items.splice(start, stop, flat), EMPTY, held.first + shift)
 
 
 def _keep(held: Collection, kept: range) -> Collection:
-    items = held.items.splice(kept.stop, len(held.items)).splice(0, kept.start)
-    return replace(held, items=items, first=held.first + kept.start)
+    items = held.items.splice(kept.stop, held.items.size).splice(0, kept.start)
+    return Collection("list", items, EMPTY, held.first + kept.start)
 
 
 def _range(state: Keyspace, c: cmd.ListRange) -> Steps[Applied]:
@@ -38,7 +41,7 @@ def _push(state: Keyspace, c: cmd.ListPush | cmd.ListPushExisting) -> Applied:
     if type(c) is cmd.ListPushExisting and not length:
         return state, 0
     if c.left:
-        held = replace(_spliced(held, 0, 0, c.items[::-1]), first=held.first - len(c.items))
+        held = _spliced(held, 0, 0, c.items[::-1], -len(c.items))
     else:
         held = _spliced(held, length, length, c.items)
     return store(state, c.key, held), len(held.items)

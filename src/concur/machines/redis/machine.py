@@ -4,7 +4,6 @@ import re
 from collections.abc import Callable, Iterable
 from inspect import isgeneratorfunction
 from io import BytesIO
-from operator import attrgetter
 from typing import Any, cast
 
 import msgspec
@@ -33,19 +32,16 @@ from concur.machines.redis import (
     transactions,
 )
 from concur.machines.redis import commands as cmd
-from concur.machines.redis.commands import Commit, Get, InDatabase, Set, Unlimited
+from concur.machines.redis.commands import Commit, InDatabase, Set, Unlimited
 from concur.machines.redis.digest import contents
-from concur.machines.redis.keyspace import Applied, Keyspace, bind, value_at
+from concur.machines.redis.keyspace import Applied, Keyspace
+from concur.machines.redis.runs import apply_run
 from concur.machines.redis.snapshot import from_snapshot_steps, to_pieces, to_version_1
 from concur.machines.redis.transactions import NESTING, bodies_of, exempted, member
 from concur.machines.redis.unlimited import Exemption, decode_wide, exempt_call, use_exemption
-from concur.machines.redis.values import WrongType
 from concur.messages import encode
 
 _READS = frozenset(cmd.READS)
-_HEADER_BYTES_MAX = 5  # MessagePack's overhead for a bytes value
-_NONE = encode(None)
-_key = attrgetter("key")
 _EVENT_NAMES = {Set: "put", cmd.Delete: "delete-all"}
 
 _HANDLERS: dict[type, Any] = (
@@ -56,7 +52,7 @@ _HANDLERS: dict[type, Any] = (
 _APPLY: dict[type, Callable[..., Applied]] = {
     kind: handler for kind, handler in _HANDLERS.items() if not isgeneratorfunction(handler)
 }
-_SLICED = {*cmd.READS, *cmd.WRITES} - {Get, Set, *_APPLY} | {*pieces.FIELDS}
+_SLICED = {*cmd.READS, *cmd.WRITES} - {*_APPLY} | {*pieces.FIELDS}
 
 
 class Redis(Machine[Keyspace, Any]):
@@ -72,15 +68,7 @@ class Redis(Machine[Keyspace, Any]):
         return Keyspace()
 
     def apply(self, state: Keyspace, command: Any) -> Applied:
-        kind = type(command)
-        if kind is Set:
-            return bind(state, command.key, command.value), None
-        if kind is Get:
-            value = value_at(state, command.key)
-            if type(value) is bytes or value is None:
-                return state, value
-            raise WrongType
-        apply = _APPLY.get(kind)
+        apply = _APPLY.get(type(command))
         if apply is not None:
             return apply(state, command)
         return finish(self._steps(state, command))
@@ -121,26 +109,12 @@ class Redis(Machine[Keyspace, Any]):
         after, result = self.apply(before, command) if steps is None else (yield from steps)
         return state if after is before else keyspace.with_database(state, number, after), result
 
-    def run_all(
-        self, state: Keyspace, commands: tuple[Any, ...], bytes_max: int
-    ) -> tuple[Keyspace, tuple[bytes, ...]] | None:
-        """Handle a batch of GETs of existing keys without a TTL, or of SETs after any tick."""
-        ticks = 1 if commands and type(commands[0]) is cmd.Tick else 0
-        kinds = set(map(type, commands[ticks:]))
-        if type(self).apply is not Redis.apply:
-            return None
-        if kinds == {Get} and not ticks:
-            found = keyspace.plain_strings(state, map(_key, commands))
-            if found is None:
-                return None
-            fits = sum(map(len, found)) + _HEADER_BYTES_MAX * len(found) < bytes_max
-            return (state, tuple(map(encode, found))) if fits else None
-        if kinds != {Set} or len(commands) >= bytes_max:
-            return None
-        if ticks:
-            state = keyspace.advance(state, commands[0].now_ms)
-        pairs = {command.key: command.value for command in commands[ticks:]}
-        return keyspace.bind_all(state, pairs), (_NONE,) * len(commands)
+    def _apply_run(
+        self, state: Keyspace, commands: tuple[Any, ...], start: int, bytes_max: int
+    ) -> tuple[Keyspace, list[bytes]]:
+        if type(self).apply is not Redis.apply or type(self).apply_steps is not Redis.apply_steps:
+            return state, []
+        return apply_run(self, _APPLY, state, commands, start, bytes_max)
 
     def read_only(self, command: Any) -> bool:
         kind = type(command)
@@ -193,6 +167,7 @@ class Redis(Machine[Keyspace, Any]):
         level = super().level_of(commands)
         if _LEVEL_VARIES.isdisjoint(map(type, commands)):
             return level
+        commands = [c for c in commands if type(c) in _LEVEL_VARIES]
         inside = [member(self, b) for c in commands if type(c) in NESTING for b in bodies_of(c)]
         inner = [command for _, command in inside]
         if any(number for number, _ in inside):
@@ -294,11 +269,13 @@ _LEVEL_VARIES = NESTING | {cmd.Scan, cmd.SetWith, cmd.Expire, cmd.HashItems, cmd
 def _level_of_options(command: Any) -> int:
     """Return the first level that neither ignores nor rejects a field of `command`."""
     kind = type(command)
+    if kind is cmd.SetWith or kind is cmd.Expire:
+        is_far = command.at_ms is not None and abs(command.at_ms) > cmd.TIME_MAX
+        return features.COLLECTIONS if is_far else features.FIRST
     if (
         (kind is cmd.HashItems and command.cursor)
         or (kind is cmd.Scan and command.kind in ("set", "zset", "stream"))
         or (kind is cmd.Publish and len(command.message) > cmd.LEVEL_2_MESSAGE_LENGTH_MAX)
     ):
         return features.ANNOUNCED
-    is_far = (kind is cmd.SetWith or kind is cmd.Expire) and abs(command.at_ms or 0) > cmd.TIME_MAX
-    return features.COLLECTIONS if is_far or (kind is cmd.Scan and command.kind) else features.FIRST
+    return features.COLLECTIONS if kind is cmd.Scan and command.kind else features.FIRST

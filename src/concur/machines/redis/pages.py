@@ -12,6 +12,8 @@ A page is a sequence of records, and part of the snapshot format. Integers are b
 A *loose* value is stored outside its page. Functions take and return it as `LOOSE`.
 """
 
+import struct
+from collections.abc import Iterable
 from typing import Any
 
 import msgspec
@@ -20,10 +22,21 @@ from concur.machines.redis.values import Value
 
 LOOSE: Any = object()
 
+KEY_BYTES, EXPIRY_BYTES = 5, 8
+"""What a key and an expiry time count for besides the key's length: what they take in a page."""
+
+COLLECTION_BYTES = 384
+"""What a collection counts for besides its elements."""
+
 _HEAD = 5
 _EXPIRES = 0x8000
 _LOOSE = 0x4000
 _LENGTH = 0x3FFF
+
+_pack_head = struct.Struct(">BHH").pack
+_pack_time = struct.Struct(">q").pack
+_unpack_time = struct.Struct(">q").unpack_from
+_pack_number = struct.Struct(">H").pack
 
 
 class Expiring(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -31,6 +44,16 @@ class Expiring(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     value: Value
     at_ms: int
+
+
+def size_of(value: Any) -> int:
+    """Return the bytes that a stored value counts for, whether it is loose or not."""
+    if type(value) is bytes:
+        return len(value)
+    if type(value) is Expiring:
+        return EXPIRY_BYTES + size_of(value.value)
+    size: int = COLLECTION_BYTES + value.items.volume + value.order.volume
+    return size
 
 
 def _key_end(page: bytes, at: int) -> int:
@@ -49,7 +72,7 @@ def _end(page: bytes, at: int) -> int:
 def _value(page: bytes, at: int) -> Any:
     flags, begin, end = _flags(page, at), _key_end(page, at), _end(page, at)
     if flags & _EXPIRES:
-        return Expiring(page[begin + 8 : end], int.from_bytes(page[begin : begin + 8], signed=True))
+        return Expiring(page[begin + 8 : end], _unpack_time(page, begin)[0])
     return LOOSE if flags & _LOOSE else page[begin:end]
 
 
@@ -72,23 +95,21 @@ def find(page: bytes, key: bytes) -> Any:
     return _value(page, at) if _holds(page, at, key) else None
 
 
-def exchange(page: bytes, key: bytes, value: Any) -> tuple[bytes, Any]:
-    """Return the page with `key` set to `value`, or removed if that is None, and the old value."""
-    at = end = _seek(page, key)
-    old = None
-    if _holds(page, at, key):
-        old, end = _value(page, at), _end(page, at)
+def with_value(page: bytes, key: bytes, value: Any) -> bytes:
+    """Return the page with `key` set to `value`, or removed if that is None."""
+    at = _seek(page, key)
+    end = _end(page, at) if _holds(page, at, key) else at
     if value is None:
-        return page[:at] + page[end:], old
+        return page[:at] + page[end:]
     if value is LOOSE:
         value, flags = b"", _LOOSE
     elif type(value) is Expiring:
-        value = value.at_ms.to_bytes(8, signed=True) + value.value  # type: ignore[operator]
+        value = _pack_time(value.at_ms) + value.value  # type: ignore[operator]
         flags = _EXPIRES | len(value)
     else:
         flags = len(value)
-    head: Any = len(key) << 16 | flags
-    return b"".join((page[:at], head.to_bytes(_HEAD), key, value, page[end:])), old
+    head = _pack_head(len(key) >> 16, len(key) & 0xFFFF, flags)
+    return b"".join((page[:at], head, key, value, page[end:]))
 
 
 def keys_of(page: bytes) -> list[bytes]:
@@ -117,3 +138,41 @@ def survey(page: bytes) -> tuple[int, int, list[int]]:
     if at > len(page):
         raise IndexError("the last record is incomplete")
     return count, loose, times
+
+
+# --- sorted lists of page numbers, of two bytes each ----------------------------------------------
+
+
+def pack_numbers(numbers: Iterable[int]) -> bytes:
+    """Return the list of `numbers`, which may repeat."""
+    ordered = sorted(numbers)
+    return struct.pack(f">{len(ordered)}H", *ordered)
+
+
+def unpack_numbers(data: bytes) -> tuple[int, ...]:
+    """Return the numbers of a list, in order."""
+    return struct.unpack(f">{len(data) // 2}H", data)
+
+
+def with_number(data: bytes, number: int) -> bytes:
+    """Return a list with one more occurrence of `number`."""
+    at = _seek_number(data, number)
+    return b"".join((data[:at], _pack_number(number), data[at:]))
+
+
+def without_number(data: bytes, number: int) -> bytes:
+    """Return a list with one less occurrence of `number`, which it must have."""
+    at = _seek_number(data, number)
+    return data[:at] + data[at + 2 :]
+
+
+def _seek_number(data: bytes, number: int) -> int:
+    """Return the offset of the first number that is at least `number`, or else the length."""
+    low, high = 0, len(data) // 2
+    while low < high:
+        middle = (low + high) // 2
+        if data[2 * middle] << 8 | data[2 * middle + 1] < number:
+            low = middle + 1
+        else:
+            high = middle
+    return 2 * low

@@ -26,8 +26,8 @@ from concur.machines.frames import FRAME_ITEMS, FrameReader, frame_pieces, in_fr
 from concur.machines.redis import values
 from concur.machines.redis.collections import pairs
 from concur.machines.redis.key_table import PAGES, KeyTable, page_of, size_of
-from concur.machines.redis.keyspace import Keyspace, bind, expiry_bucket, with_database
-from concur.machines.redis.pages import Expiring, survey
+from concur.machines.redis.keyspace import Keyspace, bind, bind_all, expiry_bucket, with_database
+from concur.machines.redis.pages import Expiring, pack_numbers, survey
 from concur.machines.redis.tree import EMPTY, WIDTH_MAX
 from concur.machines.redis.values import Collection, Encoded, Shared, Value
 from concur.messages import decode, encode
@@ -232,7 +232,7 @@ class _Restored:
             buckets, until = {}, expiring + 4 * FRAME_ITEMS
             while self.by_expiry and expiring < until:
                 number, pages = self.by_expiry.popitem()
-                buckets[number] = array("I", sorted(pages)).tobytes()
+                buckets[number] = pack_numbers(pages)
                 expiring += len(pages)
             by_expiry = by_expiry.update(buckets)
             yield
@@ -244,12 +244,11 @@ class _Restored:
 
 def _from_version_1(data: bytes) -> Generator[None, None, Keyspace]:
     plain: _Version1 = decode(data, _Version1)
-    table = KeyTable()
-    for at in range(0, len(plain.persistent), FRAME_ITEMS):
-        table, _ = table.exchange(dict(plain.persistent[at : at + FRAME_ITEMS]))
-        yield
     # Some keys may have expired without being swept, and `bind` would drop them at `now_ms`.
-    space = Keyspace(table, now_ms=-(1 << 63), horizon=plain.horizon)
+    space = Keyspace(now_ms=-(1 << 63), horizon=plain.horizon)
+    for at in range(0, len(plain.persistent), FRAME_ITEMS):
+        space = bind_all(space, dict(plain.persistent[at : at + FRAME_ITEMS]))
+        yield
     for at, (key, value, at_ms) in enumerate(plain.expiring):
         space = bind(space, key, value, at_ms)
         if not at % FRAME_ITEMS:

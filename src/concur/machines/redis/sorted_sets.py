@@ -36,6 +36,8 @@ def to_float(text: bytes) -> float | None:
 
 def parse_score(text: bytes, problem: str = values.NOT_A_FLOAT) -> float:
     """Parse a number that a double can hold. Raises Refused with `problem`."""
+    if text.isdigit() and len(text) < 20:
+        return float(text)
     number, digits = to_float(text), text.lower().partition(b"e")[0]
     overflows = number is not None and math.isinf(number) and b"inf" not in digits
     if number is None or overflows or (number == 0 and digits.strip(b"+-.0")):
@@ -45,6 +47,8 @@ def parse_score(text: bytes, problem: str = values.NOT_A_FLOAT) -> float:
 
 def pack_score(score: float, after: bool = False) -> bytes:
     """Return the stored form of `score` or, with `after`, the next possible one."""
+    if score > 0 and not after:
+        return _DOUBLE.pack(-score)  # which sets the sign bit, as below
     bits = int.from_bytes(_DOUBLE.pack(score + 0.0))  # the sum turns -0 into 0
     return ((bits ^ (_ALL if bits & _SIGN else _SIGN)) + after).to_bytes(SCORE_BYTES)
 
@@ -141,8 +145,8 @@ def _add(state: Keyspace, c: cmd.SortedAdd) -> Applied:
     items: dict[bytes, bytes] = {}
     order: dict[bytes, bytes | None] = {}
     count, last = 0, None
-    for score, (_, member) in zip(scores, c.items, strict=True):
-        name = placed(member)
+    for at, (_, member) in enumerate(c.items):
+        score, name = scores[at], placed(member)
         old, last = items.get(name) or held.items.get(name), None
         if c.only and (old is None) != (c.only == "nx"):
             continue

@@ -1,4 +1,4 @@
-"""The commands of the Redis machine on whole strings, other than plain GET and SET."""
+"""The commands of the Redis machine on whole strings."""
 
 from concur._internal.steps import STEP_ITEMS, Steps
 from concur.machines.base import Refused
@@ -15,6 +15,14 @@ def load_string(state: Keyspace, key: bytes) -> bytes | None:
     if value is None or type(value) is bytes:
         return value
     raise WrongType
+
+
+def _get(state: Keyspace, c: cmd.Get) -> Applied:
+    return state, load_string(state, c.key)
+
+
+def _set(state: Keyspace, c: cmd.Set) -> Applied:
+    return bind(state, c.key, c.value), None
 
 
 def _mget(state: Keyspace, c: cmd.MGet) -> Applied:
@@ -56,7 +64,8 @@ def _mset(state: Keyspace, c: cmd.MSet) -> Steps[Applied]:
 
 
 def _get_delete(state: Keyspace, c: cmd.GetDelete) -> Applied:
-    return keyspace.unbind(state, c.key), load_string(state, c.key)
+    value = load_string(state, c.key)
+    return keyspace.unbind(state, c.key), value
 
 
 def _incr(state: Keyspace, c: cmd.IncrBy) -> Applied:
@@ -85,5 +94,5 @@ def _cas(state: Keyspace, c: cmd.Cas) -> Applied:
 HANDLERS: Handlers = {
     cmd.MGet: _mget, cmd.StrLen: _strlen, cmd.GetRange: _get_range, cmd.SetWith: _set_with,
     cmd.MSet: _mset, cmd.GetDelete: _get_delete, cmd.IncrBy: _incr, cmd.IncrByFloat: _incr_float,
-    cmd.Append: _append, cmd.Cas: _cas,
+    cmd.Append: _append, cmd.Cas: _cas, cmd.Get: _get, cmd.Set: _set,
 }  # fmt: skip

@@ -33,17 +33,15 @@ _decode = msgspec.msgpack.Decoder(list[bytes]).decode
 class Tree:
     """A node with `size` pairs, the first of which has the key `first`. `Tree()` is empty.
 
-    A leaf has `data`, or else one `large` pair. Any other node has `children`, their `firsts`, and
-    the positions where they begin in `starts`. `volume` is the bytes that the pairs take, which
-    does not depend on the shape.
+    A leaf has `data`, or else one `large` pair. Any other node has `children` and their `firsts`.
+    `volume` is the bytes that the pairs take, which does not depend on the shape.
     """
 
-    __slots__ = ("children", "data", "first", "firsts", "large", "size", "starts", "volume")
+    __slots__ = ("children", "data", "first", "firsts", "large", "size", "volume")
 
     def __init__(self) -> None:
         self.children: tuple[Tree, ...] = ()
         self.firsts: tuple[bytes, ...] = ()
-        self.starts: tuple[int, ...] = ()
         self.large: tuple[bytes, ...] = ()
         self.data = self.first = b""
         self.size = self.volume = 0
@@ -81,35 +79,51 @@ class Tree:
         if not self.children:
             yield 0, self
             return
-        starts = self.starts
-        within = range(
-            max(bisect_right(starts, start) - 1, 0), min(bisect_left(starts, stop), len(starts) - 1)
-        )
-        for at in within[::-1] if reverse else within:
-            base, child = starts[at], self.children[at]
+        within = self._within(start, stop)
+        for base, child in within[::-1] if reverse else within:
             if child.children:
                 for offset, leaf in child.leaves(start - base, stop - base, reverse):
                     yield base + offset, leaf
             else:
                 yield base, child
 
+    def _within(self, start: int, stop: int) -> list[tuple[int, "Tree"]]:
+        """Return the children that hold the positions `start` to `stop`, as `leaves` does."""
+        found, base = [], 0
+        for child in self.children:
+            if base >= stop:
+                break
+            if base + child.size > start:
+                found.append((base, child))
+            base += child.size
+        return found
+
     def slice(self, start: int = 0, stop: int | None = None) -> list[bytes]:
         """Return the pairs from position `start` up to `stop`, flat."""
-        stop = self.size if stop is None else stop
         flat: list[bytes] = []
-        for base, leaf in self.leaves(start, stop) if start < stop else ():
-            low, high = max(start - base, 0), min(stop - base, leaf.size)
-            if high - low == 1 and not leaf.large:
-                at = _skip(leaf.data, 0, low)
-                flat += _string(leaf.data, at), _string(leaf.data, _end(leaf.data, at))
-            else:
-                flat += leaf._flat()[2 * low : 2 * high]
+        stop = self.size if stop is None else min(stop, self.size)
+        if start < stop:
+            self._collect(max(start, 0), stop, flat)
         return flat
+
+    def _collect(self, start: int, stop: int, flat: list[bytes]) -> None:
+        if self.children:
+            for base, child in self._within(start, stop):
+                child._collect(max(start - base, 0), min(stop - base, child.size), flat)
+        elif stop - start == 1 and not self.large:
+            at = _skip(self.data, 0, start)
+            flat += _string(self.data, at), _string(self.data, _end(self.data, at))
+        else:
+            flat += self._flat()[2 * start : 2 * stop]
 
     def weight(self, start: int, stop: int) -> int:
         """Return the bytes of the pairs from `start` up to `stop`, or a little more, quickly."""
-        held = self.leaves(start, stop)
-        return sum([len(leaf.data) or sum(map(len, leaf.large)) for _, leaf in held])
+        if not self.children or (start <= 0 and stop >= self.size):
+            return self.volume
+        total = 0
+        for base, child in self._within(start, stop):
+            total += child.weight(start - base, stop - base)
+        return total
 
     def positions_of(self, value: bytes, start: int, stop: int, reverse: bool) -> Iterator[int]:
         """Yield the positions from `start` up to `stop` that have `value`."""
@@ -133,8 +147,8 @@ class Tree:
         return self.splice(self.size, self.size, flat)
 
     def _splice(self, start: int, stop: int, flat: Sequence[bytes]) -> list["Tree"]:
-        children, starts = self.children, self.starts
-        if self.large or (not children and sum(map(len, flat)) > LEAF_BYTES_MAX):
+        children = self.children
+        if self.large or (not children and _length(flat) > LEAF_BYTES_MAX):
             pairs = self._flat()
             pairs[2 * start : 2 * stop] = flat
             return _leaves(pairs)
@@ -143,38 +157,76 @@ class Tree:
             low = _skip(data, 0, start)
             high = _skip(data, low, stop - start)
             return _leaves_of(b"".join((data[:low], _packed(flat), data[high:])), size)
-        low = min(bisect_right(starts, start), len(children)) - 1
-        high = max(bisect_left(starts, stop) - 1, low)
-        end = min(stop, starts[low + 1]) - starts[low]
-        child = children[low]
-        changed = child._splice(start - starts[low], end, flat)
-        if high > low:
-            child = children[high]
-            changed += child._splice(0, stop - starts[high], ())
-        return _parents([*children[:low], *changed, *children[high + 1 :]])
+        at = base = 0
+        child = children[0]
+        while base + child.size <= start and at + 1 < len(children):
+            base += child.size
+            at += 1
+            child = children[at]
+        changed = child._splice(start - base, min(stop - base, child.size), flat)
+        if stop <= base + child.size:
+            return self._replaced(at, changed)
+        before = children[:at]
+        while base + child.size < stop:
+            base += child.size
+            at += 1
+            child = children[at]
+        changed += child._splice(0, stop - base, ())
+        return _parents([*before, *changed, *children[at + 1 :]])
+
+    def _replaced(self, at: int, nodes: list["Tree"]) -> list["Tree"]:
+        """Return what takes the place of this node once `nodes` have taken that of a child."""
+        children = list(self.children)
+        if len(nodes) != 1:
+            children[at : at + 1] = nodes
+            return _parents(children)
+        old, new, node = children[at], nodes[0], Tree()
+        children[at] = new
+        node.children, node.firsts = tuple(children), self.firsts
+        if new.first != old.first:
+            node.firsts = (*self.firsts[:at], new.first, *self.firsts[at + 1 :])
+        node.first = node.firsts[0]
+        node.size = self.size + new.size - old.size
+        node.volume = self.volume + new.volume - old.volume
+        return [node]
 
     # --- by key -----------------------------------------------------------------------------------
 
+    def _child_for(self, key: bytes) -> int:
+        """Return the index of the child in which `key` belongs."""
+        return bisect_right(self.firsts, key, 1) - 1
+
     def rank(self, key: bytes) -> int:
         """Return the number of keys below `key`."""
-        node, base = self, 0
+        node, rank = self, 0
         while node.children:
-            at = bisect_right(node.firsts, key, 1) - 1
-            node, base = node.children[at], base + node.starts[at]
-        return base + bisect_left(node._flat()[::2], key)
+            at = node._child_for(key)
+            for child in node.children[:at]:
+                rank += child.size
+            node = node.children[at]
+        if node.large:
+            return rank + bisect_left(node.large[:1], key)
+        at, end = 0, _seek(node.data, 0, key)
+        while at < end:
+            at, rank = _skip(node.data, at, 1), rank + 1
+        return rank
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of `key`, or None if it is absent."""
         node = self
         while node.children:
-            node = node.children[bisect_right(node.firsts, key, 1) - 1]
+            node = node.children[node._child_for(key)]
         if node.large:
             return node.large[1] if node.first == key else None
         data = node.data
         at = _seek(data, 0, key)
-        if at < len(data) and _string(data, at) == key:
+        if at < len(data) and not _compare(data, at, key):
             return _string(data, _end(data, at))
         return None
+
+    def put(self, key: bytes, value: bytes | None) -> "Tree":
+        """Return the tree with `key` set to `value`, or removed if that is None."""
+        return _root(self._update([key], {key: value}))
 
     def update(self, changes: Mapping[bytes, bytes | None]) -> "Tree":
         """Return the tree with each key of `changes` set to its value, or removed if it is None."""
@@ -186,9 +238,13 @@ class Tree:
                 return self._update_data(keys, changes)
             at, child = bisect_left(keys, self.first), Tree()
             return [*child._update(keys[:at], changes), self, *child._update(keys[at:], changes)]
+        if len(keys) == 1:
+            at = self._child_for(keys[0])
+            child = self.children[at]
+            return self._replaced(at, child._update(keys, changes))
         children, stop = list(self.children), len(keys)
         while stop:
-            at = bisect_right(self.firsts, keys[stop - 1], 1) - 1
+            at = self._child_for(keys[stop - 1])
             start = bisect_left(keys, self.firsts[at], 0, stop) if at else 0
             child = children[at]
             children[at : at + 1] = child._update(keys[start:stop], changes)
@@ -203,7 +259,7 @@ class Tree:
         for key in keys:
             at = _seek(data, done, key)
             parts.append(data[done:at])
-            if at < len(data) and _string(data, at) == key:
+            if at < len(data) and not _compare(data, at, key):
                 at, size = _skip(data, at, 1), size - 1
             if (value := changes[key]) is not None:
                 parts.append(_packed((key, value)))
@@ -256,12 +312,30 @@ def _skip(data: bytes, at: int, count: int) -> int:
     return at
 
 
+def _compare(data: bytes, at: int, key: bytes) -> int:
+    """Return a number that is negative, zero or positive as the string at `at` is below, equal to
+    or above `key`. Compiled, this is several times quicker than copying the string.
+    """
+    begin = at + (2 if data[at] == _BIN_8 else 3)
+    length = _end(data, at) - begin
+    for index in range(min(length, len(key))):
+        if data[begin + index] != key[index]:
+            return -1 if data[begin + index] < key[index] else 1
+    return length - len(key)
+
+
 def _seek(data: bytes, at: int, key: bytes) -> int:
     """Return the offset of the first pair from `at` on whose key is at least `key`, or the end."""
-    # In Cython 3.3, an empty string can be less than another.
-    while key and at < len(data) and _string(data, at) < key:
+    while at < len(data) and _compare(data, at, key) < 0:
         at = _end(data, _end(data, at))
     return at
+
+
+def _length(flat: Sequence[bytes]) -> int:
+    total = 0
+    for each in flat:
+        total += len(each)
+    return total
 
 
 # --- building nodes -------------------------------------------------------------------------------
@@ -276,7 +350,7 @@ def _leaves_of(data: bytes, size: int) -> list[Tree]:
 
 def _leaves(flat: list[bytes]) -> list[Tree]:
     size = len(flat) // 2
-    if size <= WIDTH_MAX and sum(map(len, flat)) <= LEAF_BYTES_MAX:
+    if size <= WIDTH_MAX and _length(flat) <= LEAF_BYTES_MAX:
         return [_leaf(_packed(flat), size)] if size else []
     if size == 1:
         leaf = Tree()
@@ -300,14 +374,13 @@ def _parents(nodes: list[Tree]) -> list[Tree]:
         return _parents(nodes[:half]) + _parents(nodes[half:])
     if not nodes:
         return []
-    parent, firsts, starts = Tree(), [], [0]
+    parent, firsts = Tree(), []
     for child in nodes:
         parent.size += child.size
         parent.volume += child.volume
         firsts.append(child.first)
-        starts.append(parent.size)
     parent.children, parent.first = tuple(nodes), firsts[0]
-    parent.firsts, parent.starts = tuple(firsts), tuple(starts)
+    parent.firsts = tuple(firsts)
     return [parent]
 
 

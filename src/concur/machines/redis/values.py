@@ -35,7 +35,7 @@ Kind = Literal["hash", "list", "set", "zset", "stream"]
 CHECKSUM_BYTES = 4
 
 
-class Collection(msgspec.Struct, frozen=True, array_like=True, tag="collection"):
+class Collection(msgspec.Struct, frozen=True, array_like=True, tag="collection", gc=False):
     """Any value but a string. A stored one is never empty, unless it is a stream.
 
     | kind | the pairs in `items` | other fields |

@@ -1,0 +1,88 @@
+"""Short commands share a draft of the store, and nothing shows that they do."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from concur._internal.steps import STEP_ITEMS
+from concur.machines import Batch, MachineError, Redis
+from concur.machines import redis as m
+from concur.machines.batch import RESULT_BYTES_MAX
+from concur.machines.redis import machine, runs
+from concur.machines.redis.keyspace import bind
+from tests.machines.level_4_transcript import transcript
+from tests.machines.redis_helpers import REDIS, after, command, results, within
+
+BATCH = Batch(REDIS)
+RELEASED = Path(__file__).with_name("data").joinpath("redis-0.4.transcript").read_text("utf-8")
+
+
+def run(state: Any, *commands: Any) -> tuple[Any, list[Any]]:
+    state, found = BATCH.apply(state, commands)
+    return state, [*map(REDIS.decode_result, found)]
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_random_batches_have_the_replies_and_states_of_release_0_4(seed: int) -> None:
+    assert transcript(seed).split() == RELEASED.splitlines()[seed].split()
+
+
+def test_a_mix_of_short_commands_takes_one_step() -> None:
+    texts = "set a 1 ex 9; get a; incr n; hset h f v; hget h f; rpush l x; lpop l; sadd s x"
+    texts += "; zadd z 1 x; xadd x * f v; expire h 5; del a; incr h"
+    mix = [*map(command, texts.split(";"))]
+    commands = (*mix, *[within(3, each) for each in mix])
+    assert list(BATCH.apply_steps(REDIS.initial(), commands)) == []
+    assert run(REDIS.initial(), *commands)[1] == results(*commands)
+
+
+def test_a_batch_pauses_between_runs_of_many_elements() -> None:
+    push = m.ListPush(b"l", (b"x",) * STEP_ITEMS)
+    commands = (push,) * (3 * runs.ELEMENTS_MAX // STEP_ITEMS)
+    assert len(list(BATCH.apply_steps(REDIS.initial(), commands))) == 2
+
+
+def test_a_run_ends_when_its_results_are_full() -> None:
+    state = after(m.Set(b"a", bytes(RESULT_BYTES_MAX // 2)))
+    later, found = run(state, m.Get(b"a"), m.Get(b"a"), m.Delete((b"a",)))
+    assert len(found) == 2
+    assert later is state
+
+
+def test_a_command_that_fails_after_a_write_changes_nothing() -> None:
+    state = after(m.ListPush(b"l", (b"x",)), m.Set(b"text", b""))
+    move = m.ListMove((b"l", b"text"))
+    _, found = run(state, m.IncrBy(b"n", 1), move, m.IncrBy(b"n", 1), m.ListLength(b"l"))
+    assert (found[0], found[1].type, *found[2:]) == (1, "WrongType", 2, 1)
+
+
+def test_a_handler_with_a_bug_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    def broken(state: Any, c: m.Cas) -> Any:
+        bind(state, c.key, b"half")
+        raise ValueError("bug")
+
+    monkeypatch.setitem(machine._APPLY, m.Cas, broken)
+    _, found = run(REDIS.initial(), m.Set(b"a", b"1"), m.Cas(b"a", b"", b""), m.Get(b"a"))
+    assert found == [None, MachineError("ValueError", "bug"), b"1"]
+
+
+def test_every_version_stays_as_it_was() -> None:
+    states, expected = [REDIS.initial()], [REDIS.initial()]
+    for number in range(20):
+        texts = f"set k{number} v px 500; del k{number - 3}; lpush l {number}; incr n"
+        commands = [*map(command, texts.split(";"))]
+        states.append(run(states[-1], *commands)[0])
+        expected.append(after(*commands, state=expected[-1]))
+        if number == 10:
+            REDIS.capture(states[-1])
+    assert states == expected
+
+
+def test_the_apply_of_a_subclass_sees_every_command() -> None:
+    class Echo(Redis):
+        def apply(self, state: Any, command: Any) -> Any:
+            return state, command.key
+
+    _, found = Batch(Echo()).apply(REDIS.initial(), (m.Get(b"a"), m.Set(b"b", b"")))
+    assert [*map(REDIS.decode_result, found)] == [b"a", b"b"]
