@@ -1,2 +1,4 @@
 cdef bytes _NONE
 cdef list _SHORT_HEADS
+
+cdef _decode(result)

@@ -81,6 +81,22 @@ def test_the_fast_path_takes_exactly_the_whole_plain_pipelines(
     assert Parser(DISCARDING).parse_pipeline(stream * 2) is None
 
 
+@settings(max_examples=scaled(200, 5000))
+@given(st.lists(short, min_size=1, max_size=4), st.integers(0, 60), st.sampled_from(b"*$09-\r\nx"))
+def test_a_damaged_request_has_the_same_outcome_whole_as_byte_by_byte(
+    arguments: list[bytes], at: int, byte: int
+) -> None:
+    def outcome(*chunks: bytes) -> Any:
+        try:
+            return parsed(*chunks, limits=DISCARDING)
+        except ProtocolError as problem:
+            return str(problem)
+
+    stream = request(*arguments)
+    stream = stream[:at] + bytes([byte]) + stream[at + 1 :]
+    assert outcome(stream) == outcome(*(stream[i : i + 1] for i in range(len(stream))))
+
+
 def test_the_size_of_a_partial_request_is_reported() -> None:
     parser = Parser(LIMITS)
     parser.feed(b"*2\r\n$3\r\nGET\r\n$4000\r\n" + b"x" * 1000, lambda found: None)

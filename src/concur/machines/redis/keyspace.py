@@ -287,8 +287,7 @@ def _open(space: Any) -> Draft:
 
 def _close(draft: Draft, space: Any) -> Keyspace:
     """Return the result of a write to `draft`, which `_open` has returned for `space`."""
-    after: Keyspace = space if draft is space else draft.freeze(False)
-    return after
+    return space if draft is space else draft.freeze(False)  # type: ignore[return-value]
 
 
 def bind(space: Keyspace, key: bytes, value: Value, at_ms: int | None = None) -> Keyspace:

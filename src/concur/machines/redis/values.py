@@ -20,6 +20,7 @@ NOT_A_FLOAT = "value is not a valid float"
 _FLOAT = re.compile(rb"[+-]?(\d{1,400}(\.\d{0,400})?|\.\d{1,400})([eE][+-]?\d{1,3})?")
 _SIGNIFICAND_BITS = 64
 _DECIMALS = 17
+_ZERO = ord("0")
 _TOO_LARGE = 10**400
 
 
@@ -131,6 +132,8 @@ def type_name(value: Value | None) -> str:
 
 def to_integer(digits: bytes) -> int | None:
     """Parse a 64-bit integer as Redis does: no spaces, plus sign or leading zeros."""
+    if digits.isdigit() and len(digits) < 19 and digits[0] != _ZERO:
+        return int(digits)
     try:
         number = int(digits) if len(digits) <= 20 else None
     except ValueError:

@@ -10,10 +10,11 @@ from concur.serve.redis import replies as r
 from concur.serve.redis.commands import ALL, FLUSH_FIRST, NONE, PAIRS, TWO, read, write
 from concur.serve.redis.parse import SYNTAX, CommandError, wrong_arity
 from concur.serve.redis.replies import Shape
-from concur.serve.redis.translation import Clock, Translation, many, of_keys, parsed, plain
+from concur.serve.redis.translation import Clock, Translation, of_keys, parsed, plain
 
 _EXPIRIES = {"ex": (1000, False), "px": (1, False), "exat": (1000, True), "pxat": (1, True)}
 """The unit of each option in milliseconds, and whether it is a Unix time."""
+_EXPIRY_WORDS = {word.encode(): each for each in _EXPIRIES for word in (each, each.upper())}
 
 
 def _expiry(
@@ -40,8 +41,10 @@ def _get(args: list[bytes], clock: Clock) -> Translation:
 def _set(args: list[bytes], clock: Clock) -> Translation:
     if len(args) == 3:
         return m.Set(args[1], args[2]), r.DONE
+    if len(args) == 5 and (expiry := _EXPIRY_WORDS.get(args[3])):  # what caches send
+        return m.SetWith(args[1], args[2], "", *_expiry(expiry, args[4], args, clock)), r.OK_OR_NIL
     only, expiry, digits, get = "", "", None, False
-    for word in (words := iter(args[3:])):  # locks and caches send this often: no `each_option`
+    for word in (words := iter(args[3:])):  # locks send this often: no `each_option`
         option = word.lower().decode("latin-1")
         if option in ("nx", "xx") and only in ("", option):
             only = option
@@ -103,14 +106,18 @@ _renamenx = of_keys(m.Rename, r.FLAG, absent=True)
 
 
 def _expire(option: str, args: list[bytes], clock: Clock) -> Translation:
-    flags = dict(parse.each_option(args[3:], "ERR Unsupported option {}", nx=0, xx=0, gt=0, lt=0))
+    only: Any = _condition(args[3:]) if len(args) > 3 else ""
+    return m.Expire(args[1], *_expiry(option, args[2], args, clock, INT_MIN), only), r.FLAG
+
+
+def _condition(words: list[bytes]) -> Any:
+    flags = dict(parse.each_option(words, "ERR Unsupported option {}", nx=0, xx=0, gt=0, lt=0))
     if "nx" in flags and len(flags) > 1:
         raise CommandError("ERR NX and XX, GT or LT options at the same time are not compatible")
     if "gt" in flags and "lt" in flags:
         raise CommandError("ERR GT and LT options at the same time are not compatible")
     # GT never holds for a key without an expiry, so XX adds nothing to it.
-    only: Any = "gt" if "gt" in flags else "xx-lt" if len(flags) > 1 else "".join(flags)
-    return m.Expire(args[1], *_expiry(option, args[2], args, clock, INT_MIN), only), r.FLAG
+    return "gt" if "gt" in flags else "xx-lt" if len(flags) > 1 else "".join(flags)
 
 
 def _ttl(unit_ms: int, args: list[bytes], clock: Clock) -> Translation:
@@ -140,13 +147,15 @@ def _flush(command: Any, args: list[bytes], clock: Clock) -> Translation:
 
 
 def _fields(names: list[bytes]) -> tuple[bytes, ...]:
-    if max(map(len, names)) > m.KEY_LENGTH_MAX:
-        raise CommandError(f"ERR field is longer than {m.KEY_LENGTH_MAX} bytes")
+    for name in names:
+        _field(name)
     return tuple(names)
 
 
 def _field(name: bytes) -> bytes:
-    return _fields([name])[0]
+    if len(name) > m.KEY_LENGTH_MAX:
+        raise CommandError(f"ERR field is longer than {m.KEY_LENGTH_MAX} bytes")
+    return name
 
 
 def _hget(shape: Shape, args: list[bytes], clock: Clock) -> Translation:
@@ -158,6 +167,8 @@ def _hdel(args: list[bytes], clock: Clock) -> Translation:
 
 
 def _hset(shape: Shape, absent: bool, args: list[bytes], clock: Clock) -> Translation:
+    if len(args) == 4:
+        return m.HashSet(args[1], ((_field(args[2]), args[3]),), absent), shape
     if len(args) % 2:
         raise CommandError(wrong_arity(args[0]))
     items = tuple(zip(_fields(args[2::2]), args[3::2], strict=True))
@@ -174,7 +185,8 @@ def _hscan(args: list[bytes], clock: Clock) -> Translation:
     return m.HashItems(args[1], **parse.scan_options(args[2:])), r.SCANNED
 
 
-_lpush = many(m.ListPush, r.INTEGER, left=True)
+def _push(left: bool, args: list[bytes], clock: Clock) -> Translation:
+    return m.ListPush(args[1], tuple(args[2:]), left), r.INTEGER
 
 
 def _pop(left: bool, args: list[bytes], clock: Clock) -> Translation:
@@ -249,8 +261,8 @@ COMMANDS = (
     read("hkeys", 2, plain(m.HashItems, r.BULKS, "fields"), "get all fields"),
     read("hvals", 2, plain(m.HashItems, r.BULKS, "values"), "get all values"),
     read("hscan", -3, _hscan, "get the matching fields and values", scans=True),
-    write("lpush", -3, _lpush, "prepend to a list", element_args=1),
-    write("rpush", -3, many(m.ListPush, r.INTEGER), "append to a list", element_args=1),
+    write("lpush", -3, partial(_push, True), "prepend to a list", element_args=1),
+    write("rpush", -3, partial(_push, False), "append to a list", element_args=1),
     write("lpop", -2, partial(_pop, True), "remove and get the first elements"),
     write("rpop", -2, partial(_pop, False), "remove and get the last elements"),
     read("llen", 2, plain(m.ListLength, r.INTEGER), "get the length of a list"),

@@ -5,6 +5,8 @@ release. `LiftLimits` needs level 3, after which a cluster cannot go back to lev
 therefore sent only when a collection is on its way to that size, unless the node cannot tell.
 """
 
+from collections.abc import Iterable
+from itertools import chain, repeat
 from typing import Any
 
 from concur.features import ANNOUNCED
@@ -21,7 +23,8 @@ _GROWING = frozenset((
     m.ListPush, m.ListPushExisting, m.ListInsert, m.ListMove, m.HashSet, m.HashIncrBy,
     m.HashIncrByFloat,
 ))  # fmt: skip
-_RELEVANT = _GROWING | NESTING | {m.Unlimited}
+_OUTER = NESTING | {m.Unlimited}
+_RELEVANT = _GROWING | _OUTER
 
 
 def needs_lift(gate: Gate, state: Keyspace, commands: tuple[Any, ...], near: int = NEAR) -> bool:
@@ -29,11 +32,17 @@ def needs_lift(gate: Gate, state: Keyspace, commands: tuple[Any, ...], near: int
     if gate.level < ANNOUNCED or state.lifted or _RELEVANT.isdisjoint(map(type, commands)):
         return False
     added = 0
-    for outer in commands:
-        for number, c in members_of(gate.machine.inner, outer):
-            if type(c) in _GROWING:
-                added += len(getattr(c, "items", "1"))
-                key = c.keys[1] if type(c) is m.ListMove else c.key
-                if length_at(database(state, number), key) + added > near:
-                    return True
+    for number, c in _members(gate, commands):
+        kind = type(c)
+        if kind in _GROWING:
+            added += len(getattr(c, "items", "1"))
+            key = c.keys[1] if kind is m.ListMove else c.key
+            if length_at(database(state, number) if number else state, key) + added > near:
+                return True
     return False
+
+
+def _members(gate: Gate, commands: tuple[Any, ...]) -> Iterable[tuple[int, Any]]:
+    if _OUTER.isdisjoint(map(type, commands)):
+        return zip(repeat(0), commands)
+    return chain.from_iterable(members_of(gate.machine.inner, outer) for outer in commands)

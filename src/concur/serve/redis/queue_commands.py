@@ -101,9 +101,14 @@ def _smove(args: list[bytes], clock: Clock) -> Translation:
 # --- sorted sets ----------------------------------------------------------------------------------
 
 
+_ZADD_FLAGS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
+
+
 def _zadd(args: list[bytes], clock: Clock) -> Translation:
+    if len(args) == 4 and args[2].upper() not in _ZADD_FLAGS:
+        return m.SortedAdd(args[1], ((args[2], args[3]),)), r.INTEGER
     at, flags = 2, set()
-    while at < len(args) and args[at].upper() in (b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"):
+    while at < len(args) and args[at].upper() in _ZADD_FLAGS:
         flags.add(args[at].decode().lower())
         at += 1
     if at == len(args) or (len(args) - at) % 2:
@@ -206,7 +211,7 @@ def _trimming(args: list[bytes], adds: bool) -> tuple[int, dict[str, Any]]:
 
 
 def _xadd(args: list[bytes], clock: Clock) -> Translation:
-    at, fields = _trimming(args, adds=True)
+    at, fields = (2, {}) if args[2] == b"*" else _trimming(args, adds=True)
     if at >= len(args):
         raise CommandError(wrong_arity(args[0]))
     items, now_ms = tuple(args[at + 1 :]), max(clock(), 0)

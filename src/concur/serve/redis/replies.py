@@ -8,6 +8,8 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
 
+import msgspec
+
 from concur.machines import MachineError, Redis
 from concur.serve.redis.resp import NIL, NIL_ARRAY, OK, array, bulk, error, integer, mapping, simple
 
@@ -16,10 +18,19 @@ Shape = tuple[Reply, Reply]
 
 OOM = "OOM command not allowed when "
 
-_decode = Redis().decode_result
+_decode_any = Redis().decode_result
+_decode_flat = msgspec.msgpack.Decoder(int | bool | bytes | tuple[bytes | None, ...] | None).decode
 _NONE = b"\xc0"
 _SHORT_BYTES = 0xC4  # MessagePack bin 8: a one-byte length, then the data
 _SHORT_HEADS = [b"$%d\r\n" % length for length in range(256)]
+
+
+def _decode(result: bytes) -> Any:
+    """Return what `Redis.decode_result` does, several times sooner for the most common results."""
+    try:
+        return _decode_flat(result)
+    except msgspec.DecodeError:
+        return _decode_any(result)
 
 
 def error_reply(exc: MachineError) -> bytes:

@@ -55,6 +55,7 @@ class Parser:
     """
 
     __slots__ = (
+        "_at",
         "_bytes",
         "_chunks",
         "_dropping",
@@ -71,6 +72,7 @@ class Parser:
         self.limits = limits
         self.reject = reject
         self.held = 0  # bytes buffered for an incomplete request
+        self._at = 0  # where `_read_request` has got to
         self._chunks: list[bytes] | None = None
         self._needed = 0  # bytes that must be buffered before parsing can continue
         self._partial: list[bytes] | None = None  # the arguments of an incomplete request
@@ -85,30 +87,49 @@ class Parser:
         return self.held + OBJECT_BYTES * len(self._partial or ())
 
     def parse_single(self, data: bytes) -> list[bytes] | None:
-        """Return the arguments if `data` is exactly one small request with two or three of them.
+        """Return the arguments if `data` is exactly one small request.
 
         This is the fast path for clients that do not pipeline. If it returns None, the caller must
         pass `data` to `feed`.
         """
-        size = len(data)
-        if size > _SMALL or size > self.limits.bulk_bytes_max:
+        if len(data) > _SMALL or self._chunks is not None or self._dropping:
             return None
-        if self._chunks is not None or self._dropping:
+        arguments = self._read_request(data, 0)
+        return arguments if self._at == len(data) else None
+
+    def _read_request(self, data: bytes, start: int) -> list[bytes] | None:
+        """Return the arguments of the request at `start`, and set `_at` to its end.
+
+        Return None unless it is a complete, well-formed array and near no limit. `feed` then takes
+        the longer way, which can resume and explains errors.
+        """
+        self._at, limits = start, self.limits
+        count = self._read_number(data, _STAR)
+        if count <= 0 or count > limits.arguments_max:
             return None
-        words = data.split(b"\r\n")
-        count = len(words)
-        if count == 6:
-            star, name_size, name, key_size, key, end = words
-            if star != b"*2" or end or _LENGTHS.get(name_size) != len(name):
+        arguments = []
+        for _ in range(count):
+            length = self._read_number(data, _DOLLAR)
+            stop = self._at + length
+            if length < 0 or stop + 2 > len(data) or data[stop] != _CR:
                 return None
-            return [name, key] if _LENGTHS.get(key_size) == len(key) else None
-        if count == 8:
-            star, name_size, name, key_size, key, value_size, value, end = words
-            if star != b"*3" or end or _LENGTHS.get(name_size) != len(name):
-                return None
-            if _LENGTHS.get(key_size) == len(key) and _LENGTHS.get(value_size) == len(value):
-                return [name, key, value]
-        return None
+            arguments.append(data[self._at : stop])
+            self._at = stop + 2
+        size = self._at - start
+        fits = size <= limits.bulk_bytes_max and size <= limits.request_bytes_max
+        return arguments if fits else None
+
+    def _read_number(self, data: bytes, mark: int) -> int:
+        """Read a line of `mark` and up to four digits. Return their value, or -1 for all else."""
+        first = at = self._at + 1
+        if at + 2 >= len(data) or data[at - 1] != mark:
+            return -1
+        number, end = 0, min(first + 4, len(data) - 2)
+        while at < end and _ZERO <= data[at] <= _ZERO + 9:
+            number = 10 * number + data[at] - _ZERO
+            at += 1
+        self._at = at + 2
+        return number if at > first and data[at] == _CR and data[at + 1] == _LF else -1
 
     def parse_pipeline(self, data: bytes) -> list[bytes | None] | None:
         """Return each request's key and value if `data` is exactly a few small SET and GET
@@ -173,6 +194,10 @@ class Parser:
         pause: object = False
         while at < size and not pause:
             if arguments is None:
+                if (whole := self._read_request(data, at)) is not None:
+                    at = self._at
+                    pause = take(whole)
+                    continue
                 if data[at] != _STAR:
                     line_end = find(b"\n", at)
                     if line_end < 0:
@@ -287,7 +312,7 @@ class Parser:
         return length
 
 
-_STAR, _DOLLAR, _CR = b"*$\r"
+_STAR, _DOLLAR, _ZERO, _CR, _LF = b"*$0\r\n"
 _SMALL, _PIPELINE_BYTES = 1024, 16 << 10
 _PLAIN = (b"$3\r\nSET", b"$3\r\nGET", b"$3\r\nset", b"$3\r\nget")
 _COUNTS = {b"*%d" % count: count for count in range(1, PRE_AUTH_LIMITS.arguments_max + 1)}
