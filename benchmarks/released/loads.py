@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from benchmarks.cluster.harness.command_mix import commands_per_s, requests
 from benchmarks.cluster.harness.etcd_wire import EtcdWire
 from benchmarks.cluster.harness.processes import ClusterError, NotInstalled
 from benchmarks.cluster.harness.system import HOST
@@ -35,6 +36,7 @@ COMMANDS = {  # connections, depth of the pipeline, requests, command
     "pipelined ZADD": (16, 16, 4000, f"zadd z {KEY} m{KEY}"),
     "script": (16, 1, 600, f"eval {SCRIPT} 1 r{KEY}"),
 }
+MIXES = {"mix": (64, 1, 10_000), "pipelined mix": (16, 16, 16_000)}
 ETCD_CLIENTS = 64
 FIRST_PORT = 17_480
 """Below the ports that the kernel hands out. `concur up` opens etcd's API only on a given port."""
@@ -94,11 +96,16 @@ def redis_loads(side: Checkout) -> Iterator[Rates]:
     if shutil.which("redis-benchmark") is None:
         raise NotInstalled("redis-benchmark not found; install Debian's redis-tools")
     with cluster(side, "redis") as port:
-        yield {name: partial(_redis_rate, port, *load) for name, load in COMMANDS.items()}
+        rates: Rates = {name: partial(_redis_rate, port, *load) for name, load in COMMANDS.items()}
+        yield rates | {name: partial(_mix_rate, port, *load) for name, load in MIXES.items()}
 
 
-def _redis_rate(port: int, connections: int, depth: int, requests: int, command: str) -> float:
-    options = f"-h {HOST} -p {port} -c {connections} -P {depth} -n {requests} -r 10000 --csv"
+def _mix_rate(port: int, connections: int, depth: int, count: int) -> float:
+    return commands_per_s((HOST, port), requests(count, 0), connections, depth)
+
+
+def _redis_rate(port: int, connections: int, depth: int, count: int, command: str) -> float:
+    options = f"-h {HOST} -p {port} -c {connections} -P {depth} -n {count} -r 10000 --csv"
     words = ["redis-benchmark", *options.split(), *command.split()]
     done = subprocess.run(words, capture_output=True, text=True, check=False)
     if done.returncode:
