@@ -1,6 +1,7 @@
 cimport cython
 
 cdef unsigned char _BIN_8
+cdef Py_ssize_t _STRIDE
 cdef object _encode
 
 @cython.final
@@ -38,10 +39,9 @@ cdef list _unpacked(bytes data, Py_ssize_t size)
 cdef Py_ssize_t _end(bytes data, Py_ssize_t at) except -1
 cdef bytes _string(bytes data, Py_ssize_t at)
 cdef Py_ssize_t _skip(bytes data, Py_ssize_t at, Py_ssize_t count) except -1
-@cython.locals(begin=Py_ssize_t, length=Py_ssize_t, index=Py_ssize_t)
-cdef Py_ssize_t _compare(bytes data, Py_ssize_t at, bytes key) except? -2
 @cython.locals(total=Py_ssize_t)
 cdef Py_ssize_t _length(flat) except -1
+@cython.locals(ahead=Py_ssize_t)
 cdef Py_ssize_t _seek(bytes data, Py_ssize_t at, bytes key) except -1
 cdef list _leaves_of(bytes data, Py_ssize_t size)
 @cython.locals(leaf=Tree, size=Py_ssize_t)

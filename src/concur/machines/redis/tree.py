@@ -25,6 +25,7 @@ unencoded, in a leaf of its own.
 """
 
 _BIN_8 = 0xC4  # precedes a one-byte length; the other strings of a leaf have a two-byte length
+_STRIDE = 6
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[bytes]).decode
@@ -220,7 +221,7 @@ class Tree:
             return node.large[1] if node.first == key else None
         data = node.data
         at = _seek(data, 0, key)
-        if at < len(data) and not _compare(data, at, key):
+        if at < len(data) and _string(data, at) == key:
             return _string(data, _end(data, at))
         return None
 
@@ -259,7 +260,7 @@ class Tree:
         for key in keys:
             at = _seek(data, done, key)
             parts.append(data[done:at])
-            if at < len(data) and not _compare(data, at, key):
+            if at < len(data) and _string(data, at) == key:
                 at, size = _skip(data, at, 1), size - 1
             if (value := changes[key]) is not None:
                 parts.append(_packed((key, value)))
@@ -306,27 +307,24 @@ def _string(data: bytes, at: int) -> bytes:
 
 
 def _skip(data: bytes, at: int, count: int) -> int:
-    """Return the offset behind the `count` pairs that begin at `at`."""
-    for _ in range(2 * count):
-        at = _end(data, at)
+    """Return the offset behind the `count` pairs that begin at `at`, or else the end."""
+    while count > 0 and at < len(data):
+        at = _end(data, _end(data, at))
+        count -= 1
     return at
 
 
-def _compare(data: bytes, at: int, key: bytes) -> int:
-    """Return a number that is negative, zero or positive as the string at `at` is below, equal to
-    or above `key`. Compiled, this is several times quicker than copying the string.
-    """
-    begin = at + (2 if data[at] == _BIN_8 else 3)
-    length = _end(data, at) - begin
-    for index in range(min(length, len(key))):
-        if data[begin + index] != key[index]:
-            return -1 if data[begin + index] < key[index] else 1
-    return length - len(key)
-
-
 def _seek(data: bytes, at: int, key: bytes) -> int:
-    """Return the offset of the first pair from `at` on whose key is at least `key`, or the end."""
-    while at < len(data) and _compare(data, at, key) < 0:
+    """Return the offset of the first pair from `at` on whose key is at least `key`, or the end.
+
+    Skipping a pair is much quicker than comparing its key, so it first goes in strides.
+    """
+    if not key:  # in Cython 3.3, an empty string can be less than another
+        return at
+    ahead = _skip(data, at, _STRIDE)
+    while ahead < len(data) and _string(data, ahead) < key:
+        at, ahead = ahead, _skip(data, ahead, _STRIDE)
+    while at < ahead and _string(data, at) < key:
         at = _end(data, _end(data, at))
     return at
 
