@@ -9,9 +9,11 @@ Equality and hashing use the compaction base (index, mark, chain) and a lazily c
 128-bit XXH3 over the encoded entries. Compaction therefore hashes every entry that it drops, and
 the replica sends nothing meanwhile. The hash is not cryptographic because SHA-256 makes that pause
 long enough to trigger an election. It detects accidental differences, not forgeries.
+
+A driver that is short of memory may move entries to a file (`Evicted`). No method shows that.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Generic, NamedTuple, TypeVar
 
 import msgspec
@@ -49,20 +51,38 @@ class LogDelta(msgspec.Struct, Generic[E], frozen=True, array_like=True):
     appended: tuple[E, ...]
 
 
+class Evicted:
+    """Takes the place of an entry in a buffer. `load` returns the entry."""
+
+    __slots__ = ("load",)
+
+    def __init__(self, load: Callable[[], Any]) -> None:
+        self.load = load
+
+    def __eq__(self, other: object) -> bool:
+        return bool(self.load() == _entry(other))
+
+
+def _entry(held: Any) -> Any:
+    return held.load() if type(held) is Evicted else held
+
+
 class _Buffer(Generic[E]):
     """The entries shared by the versions of a log, and the chain hashes computed so far."""
 
-    __slots__ = ("base", "chains", "entries")
+    __slots__ = ("base", "chains", "entries", "has_evicted")
 
-    def __init__(self, base: Base, entries: list[E]) -> None:
+    def __init__(self, base: Base, entries: list[E], has_evicted: bool = False) -> None:
         self.base = base
+        self.has_evicted = has_evicted
         self.entries = entries
         self.chains: list[bytes] = [base.chain]
 
     def chain(self, length: int) -> bytes:
         chains = self.chains
         while len(chains) <= length:
-            encoded = _encoder.encode(self.entries[len(chains) - 1])
+            held = self.entries[len(chains) - 1]
+            encoded = _encoder.encode(_entry(held) if self.has_evicted else held)
             chains.append(xxh3_128_digest(chains[-1] + encoded))
         return chains[length]
 
@@ -151,7 +171,7 @@ class Log(Generic[E]):
             raise IndexError(f"cannot compact to {index}: log is {self}")
         base = Base(index, mark, self._buffer.chain(dropped))
         kept = self._buffer.entries[dropped : self._length]
-        return _log(_Buffer(base, kept), len(kept))
+        return _log(_Buffer(base, kept, self._buffer.has_evicted), len(kept))
 
     def since(self, index: int, most: int | None = None) -> tuple[E, ...]:
         """Return the entries after `index`.
@@ -172,13 +192,15 @@ class Log(Generic[E]):
         if start < 0:
             raise IndexError(f"entries after {index} are compacted to {self.base.index}")
         end = self._length if most is None else min(self._length, start + most)
-        return tuple(self._buffer.entries[start:end])
+        found = self._buffer.entries[start:end]
+        return tuple(map(_entry, found)) if self._buffer.has_evicted else tuple(found)
 
     def __getitem__(self, index: int) -> E:
         at = index - self._buffer.base.index - 1
         if not 0 <= at < self._length:
             raise IndexError(f"no entry {index} in {self}")
-        return self._buffer.entries[at]
+        held = self._buffer.entries[at]
+        return _entry(held) if self._buffer.has_evicted else held
 
     def __contains__(self, index: object) -> bool:
         return isinstance(index, int) and self.first_index <= index <= self.last_index
@@ -187,7 +209,8 @@ class Log(Generic[E]):
         return self._length
 
     def __iter__(self) -> Iterator[E]:
-        return iter(self._buffer.entries[: self._length])
+        found = self._buffer.entries[: self._length]
+        return map(_entry, found) if self._buffer.has_evicted else iter(found)
 
     def items(self) -> Iterator[tuple[int, E]]:
         """Iterate over (index, entry) pairs."""
@@ -206,6 +229,8 @@ class Log(Generic[E]):
         if old._buffer is new._buffer:
             keep = min(old._length, new._length)
             first = new._buffer.base.index
+            if new._buffer.has_evicted:
+                return LogDelta(None, first + keep, new.since(first + keep))
             return LogDelta(None, first + keep, tuple(new._buffer.entries[keep : new._length]))
         moved = new.base != old.base
         base = new.base if moved else None
@@ -218,7 +243,7 @@ class Log(Generic[E]):
         same = limit
         if ours[offset : offset + limit] != theirs[:limit]:
             same = next(i for i in range(limit) if ours[offset + i] != theirs[i])
-        return LogDelta(base, start + same, tuple(theirs[same : new._length]))
+        return LogDelta(base, start + same, new.since(start + same))
 
     def patch(self, delta: LogDelta[E]) -> "Log[E]":
         """Return the log that results from applying `delta`."""
@@ -231,8 +256,14 @@ class Log(Generic[E]):
         log = log.truncate(delta.keep)
         return log.append(*delta.appended) if delta.appended else log
 
+    def _evict(self, index: int, entry: E, evicted: Any) -> None:
+        """Put `evicted` in the place of `entry` in all versions, if that object is at `index`."""
+        buffer = self._buffer
+        if index in self and buffer.entries[index - self.first_index] is entry:
+            buffer.entries[index - self.first_index], buffer.has_evicted = evicted, True
+
     def _fork(self, length: int) -> _Buffer[E]:
-        fork = _Buffer(self._buffer.base, self._buffer.entries[:length])
+        fork = _Buffer(self._buffer.base, self._buffer.entries[:length], self._buffer.has_evicted)
         fork.chains = self._buffer.chains[: length + 1]
         return fork
 

@@ -1,12 +1,12 @@
 """Short commands that add much data stop at the memory budget, also between two polls."""
 
 from concur.serve.net.addresses import split_address
-from concur.serve.storage import capacity
+from concur.serve.storage import budget, capacity
 from tests.lifecycle.clusters import founded
 
 
 def test_a_pipeline_of_copies_stops_near_the_memory_budget(monkeypatch):
-    monkeypatch.setattr(capacity, "STATE_COPIES", 1 << 18)  # 4 MiB of the simulation's 1 TiB
+    monkeypatch.setattr(budget, "sliced", lambda *_: budget.Budget(4 << 20))
     monkeypatch.setattr(capacity, "POLL_S", 1000)
     with founded() as (site, host, _, _):
         assert site.redis(host, "SETBIT b 8000000 1") == b":0\r\n"

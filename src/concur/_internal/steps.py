@@ -1,9 +1,10 @@
 """Run a generator that yields between the steps of a long computation, and returns its result."""
 
 import gc
+import heapq
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from itertools import islice
-from typing import TypeVar
+from typing import Any, TypeVar
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -14,6 +15,8 @@ SLICE_S = 0.01
 """How long a server runs steps before it turns to its sockets and timers again."""
 
 STEP_ITEMS = 256
+SORTED_ITEMS = 4096
+"""How many items one step sorts."""
 
 
 def pages(items: Sequence[T]) -> Iterator[Sequence[T]]:
@@ -52,6 +55,15 @@ def map_pages(function: Callable[[Sequence[T]], Iterable[R]], items: Sequence[T]
         found += function(page)
         yield
     return found
+
+
+def sort_steps(items: Iterable[T]) -> Steps[Iterator[T]]:
+    """Return an iterator over `items` in order. Each step sorts one run, and it merges the runs."""
+    runs: list[list[Any]] = []
+    for run in batched(items, SORTED_ITEMS):
+        runs.append(sorted(run))
+        yield
+    return iter(runs[0]) if len(runs) == 1 else heapq.merge(*runs)
 
 
 def advance(steps: Generator[None, None, T]) -> T | None:

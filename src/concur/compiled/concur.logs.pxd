@@ -4,6 +4,7 @@ cimport cython
 cdef class _Buffer:
     cdef readonly object base
     cdef readonly list entries, chains
+    cdef public bint has_evicted
 
 @cython.final
 cdef class Log:

@@ -2,11 +2,13 @@
 
 A frame is a 4-byte length and a MessagePack value. A *section* holds any number of rows, as frames
 that are lists of rows, and ends with an empty list.
+
+An encoder that works for long without output yields None in place of a frame, or `PAUSE` in place
+of a row. That becomes an empty piece, at which a server can turn to other work.
 """
 
 from collections.abc import Callable, Generator, Iterable, Iterator
 from io import BytesIO
-from itertools import chain, islice
 from typing import Any, TypeVar
 
 import msgspec
@@ -23,12 +25,18 @@ FRAME_ITEMS = 1024
 FRAME_BYTES = 256 << 10
 """A frame ends with the row that reaches either limit."""
 
+PAUSE = object()
+
 
 def frame_pieces(frames: Iterable[Any], prefix: bytes = b"") -> Iterator[bytes]:
     """Yield `prefix`, and the encoding of `frames`."""
     yield prefix
-    for data in map(encode, frames):
-        yield from (len(data).to_bytes(4), data)
+    for frame in frames:
+        if frame is None:
+            yield b""
+        else:
+            data = encode(frame)
+            yield from (len(data).to_bytes(4), data)
 
 
 def joined(pieces: Iterable[bytes]) -> bytes:
@@ -43,11 +51,20 @@ def in_frames(rows: Iterable[V], size_of: Callable[[V], int]) -> Iterator[list[V
     return sized_batches(rows, size_of, FRAME_ITEMS, FRAME_BYTES)
 
 
-def section(rows: Iterable[Any]) -> Iterator[list[Any]]:
+def section(rows: Iterable[Any]) -> Iterator[list[Any] | None]:
     """Yield the frames of a section that holds `rows`."""
-    for first in (encoded := map(msgspec.Raw, map(encode, rows))):
-        # A frame also ends at each multiple of `FRAME_ITEMS` rows.
-        yield from in_frames(chain([first], islice(encoded, FRAME_ITEMS - 1)), len)
+    frame, size, count = [], 0, 0
+    for row in rows:
+        if row is PAUSE:
+            yield None
+            continue
+        frame.append(msgspec.Raw(data := encode(row)))
+        size, count = size + len(data), count + 1
+        if size >= FRAME_BYTES or not count % FRAME_ITEMS:
+            yield frame
+            frame, size = [], 0
+    if frame:
+        yield frame
     yield []
 
 

@@ -189,6 +189,8 @@ class Snapshots(Node[L]):
     """Whether a large state may be saved less often than the parameters say."""
     _tail_bytes_max = SNAPSHOT_BYTES_MAX  # see `limit_tail`
     _reserve_bytes = 0  # see `reserve_log`
+    _between_bytes_max = 0  # see `limit_log`
+    _fetch_bytes_max = SNAPSHOT_BYTES_MAX  # see `limit_fetch`
     _decoding = None  # the generator that decodes `incoming`; if it is lost, the transfer restarts
 
     saved: Snapshot | None = None
@@ -277,6 +279,8 @@ class Snapshots(Node[L]):
         """Return by how much the log grows between two large snapshots."""
         streams = self.machine is not None and self.machine._streams()
         share = self.saved_bytes if streams else self.saved_bytes // STATE_PER_LOG
+        if self._between_bytes_max:
+            return min(share, self._between_bytes_max)
         if self.params.log_bytes_max == LogProtocol.parameters["log_bytes_max"].default:
             return share
         return min(share, self.params.log_bytes_max)
@@ -308,6 +312,20 @@ class Snapshots(Node[L]):
     def reserve_log(self, size: int) -> None:
         """Accept `size` bytes beyond `log_allowance`, for a driver that stops growth there."""
         self._reserve_bytes = size
+
+    def limit_log(self, bytes_max: int) -> None:
+        """Let the log grow by at most `bytes_max` between large snapshots; 0 restores the default.
+
+        A driver that knows its memory calls this.
+        """
+        self._between_bytes_max = bytes_max
+
+    def limit_fetch(self, bytes_max: int) -> None:
+        """Fetch only `bytes_max` of a snapshot at full speed, while the driver makes room for it.
+
+        After that, each timeout requests one chunk, which keeps the transfer alive.
+        """
+        self._fetch_bytes_max = bytes_max
 
     def keeps_up(self) -> bool:
         """Return whether snapshots are saved as fast as the log grows. If not, a leader pauses
@@ -555,7 +573,8 @@ class Snapshots(Node[L]):
             return  # duplicated or late; the next chunk is already requested
         self.incoming = incoming
         if incoming.offset < incoming.total:
-            self._request_chunk()
+            if incoming.offset < self._fetch_bytes_max or not m.offset:  # the first sets the timer
+                self._request_chunk()
         else:
             self._decoding = self._decode(list(incoming.parts), incoming.total, incoming.digest)
             self.incoming = msgspec.structs.replace(incoming, parts=())

@@ -11,13 +11,13 @@ the limits, and is used only by a store that has one.
 """
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice, repeat
-from typing import Annotated, Any
+from typing import Annotated, Any, TypeVar
 
 import msgspec
 
-from concur._internal.steps import Steps, finish
+from concur._internal.steps import Steps, advance, batched, sort_steps
 from concur.features import QUOTAS
 from concur.machines.coordination import history, tree
 from concur.machines.coordination.commands import Item
@@ -26,9 +26,12 @@ from concur.machines.coordination.leases import Lease, Leases
 from concur.machines.coordination.state import State
 from concur.machines.coordination.tombstones import Tombstone, Tombstones
 from concur.machines.coordination.tree import Tree
-from concur.machines.frames import FRAME_ITEMS, FrameReader, build_map, section
+from concur.machines.digest import entries
+from concur.machines.frames import FRAME_ITEMS, PAUSE, FrameReader, build_map, section
 from concur.messages import encode
 from concur.values import Map
+
+T = TypeVar("T")
 
 FORMAT = 3
 
@@ -41,7 +44,8 @@ _Head = tuple[
 
 def to_frames(state: State, level: int) -> Iterator[Any]:
     """Yield the frames that encode `state` canonically, for replicas at the feature `level`."""
-    past, leases, table = state.history, state.leases, state.leases.table.items()
+    state.items.settle()  # later, it would have to undo all writes since
+    past, leases = state.history, state.leases
     no_tree = 0, (), ()
     format = FORMAT if state.limits.history_s else 2 if level >= QUOTAS else 1
     yield format
@@ -50,19 +54,46 @@ def to_frames(state: State, level: int) -> Iterator[Any]:
         (past.compacted, (), past.first, past.offset, (), past.tail_bytes),
         (leases.clock_ms, leases.last_id, (), no_tree), state.limits.stored,
     )  # fmt: skip
-    leased = (state.keys_of(lease) for _, lease in table)
+    ids = yield from _listed((yield from sort_steps(id for id, _ in entries(leases.table))))
+    leased = (state.keys_of(leases.table[id]) for id in ids)
     sets = chain((state.walk(), tree.walk(leases.by_deadline)), leased)
-    trees = (finish(tree.build(zip(keys, repeat(0)))) for keys in sets)
-    yield from section(chain.from_iterable(map(_nodes, trees)))
+    yield from section(chain.from_iterable(map(_tree_rows, sets)))
     yield from section(_without_key(state.items[key]) for key in state.walk())
+    table = zip(ids, map(leases.table.__getitem__, ids), strict=True)
     yield from section((id, lease.ttl_ms, lease.deadline_ms) for id, lease in table)
-    revisions = [
-        tuple(state.events(each)) if isinstance(each, Large) else each
-        for each in chain(*[chunk.revisions for chunk in past.chunks], past.tail)
-    ]
-    yield from section(_linked(state, revisions) if format > 1 else chain(*revisions))
+    revisions = yield from _revisions(state)
+    events = chain.from_iterable(revisions)
+    yield from section(_linked(state, revisions) if format > 1 else events)
     yield from section(map(len, revisions))
     yield from section((chunk.first, chunk.offset, len(chunk.revisions)) for chunk in past.chunks)
+
+
+def _listed(items: Iterable[T]) -> Steps[list[T]]:
+    found: list[T] = []
+    for batch in batched(items, FRAME_ITEMS):
+        found += batch
+        yield
+    return found
+
+
+def _tree_rows(keys: Iterable[bytes]) -> Iterator[Any]:
+    steps = tree.build(zip(keys, repeat(0)))
+    while (root := advance(steps)) is None:
+        yield PAUSE
+    yield from _nodes(root)
+
+
+def _revisions(state: State) -> Steps[list[Sequence[Event]]]:
+    """Return the events of each revision in the history."""
+    found: list[Sequence[Event]] = []
+    for revisions in (*[chunk.revisions for chunk in state.history.chunks], state.history.tail):
+        for each in revisions:
+            if isinstance(each, Large):
+                found.append((yield from _listed(state.events(each))))
+            else:
+                found.append(each)
+        yield
+    return found
 
 
 def _without_key(item: Item) -> msgspec.Raw:
@@ -74,7 +105,7 @@ def _without_key(item: Item) -> msgspec.Raw:
     return msgspec.Raw(header + encode(item)[len(header) + len(encode(item[0])) :])
 
 
-def _linked(state: State, revisions: list[tuple[Event, ...]]) -> Iterator[tuple[Any, Item | None]]:
+def _linked(state: State, revisions: list[Sequence[Event]]) -> Iterator[tuple[Any, Item | None]]:
     """Yield the rows for the events in format 2."""
     undone: dict[bytes, Item | None] = {}
     for item, previous in chain.from_iterable(map(reversed, reversed(revisions))):

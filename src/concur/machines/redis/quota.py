@@ -8,11 +8,16 @@ keys would no longer commute, and replicas of a protocol that reorders them woul
 from msgspec.structs import replace
 
 from concur.machines.redis import commands as cmd
-from concur.machines.redis.key_table import KEY_BYTES, size_of
+from concur.machines.redis.key_table import EXPIRY_BYTES, KEY_BYTES, size_of
 from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, value_at
 
 EMPTY_BYTES = 64
 """The size of an empty store. As in Redis, a quota of one byte admits nothing."""
+
+LOOSE_BYTES, PAGE_BYTES, BUCKET_BYTES = 230, 110, 170
+"""What Python's objects add to a loose value, to a page, and to a bucket of expiry times."""
+FRAGMENTS_SHARE = 6
+"""Pages grow in small steps, and leave gaps in the heap of up to this share of their size."""
 
 GROWING = frozenset((
     cmd.Set, cmd.SetWith, cmd.MSet, cmd.IncrBy, cmd.IncrByFloat, cmd.Append, cmd.HashSet,
@@ -26,6 +31,18 @@ GROWING = frozenset((
 def used_bytes(state: Keyspace) -> int:
     """Return the size of all databases, including expired keys that have not been swept."""
     return EMPTY_BYTES + sum([space.values.size for space in (state, *state.databases.values())])
+
+
+def overhead_bytes(state: Keyspace) -> int:
+    """Estimate the memory that `state` takes beyond `used_bytes`."""
+    total = 0
+    for space in (state, *state.databases.values()):
+        table, loose = space.values, len(space.values.loose)
+        packed_bytes = table.size * (table.count - loose) // max(table.count, 1)
+        total += LOOSE_BYTES * loose + PAGE_BYTES * len(table.pages)
+        total += packed_bytes // FRAGMENTS_SHARE
+        total += BUCKET_BYTES * len(space.by_expiry) + EXPIRY_BYTES * space.expiring
+    return total
 
 
 def _key_usage(state: Keyspace, command: cmd.KeyUsage) -> Applied:

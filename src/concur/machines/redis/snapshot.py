@@ -21,7 +21,9 @@ from typing import Annotated, Any
 import msgspec
 from msgspec.structs import replace
 
+from concur._internal.steps import SORTED_ITEMS, Steps, advance, batched, finish, sort_steps
 from concur.errors import BadInput
+from concur.machines.digest import entries
 from concur.machines.frames import FRAME_ITEMS, FrameReader, frame_pieces, in_frames
 from concur.machines.redis import values
 from concur.machines.redis.collections import pairs
@@ -29,7 +31,7 @@ from concur.machines.redis.key_table import PAGES, KeyTable, page_of, size_of
 from concur.machines.redis.keyspace import Keyspace, bind, bind_all, expiry_bucket, with_database
 from concur.machines.redis.pages import Expiring, pack_numbers, survey
 from concur.machines.redis.tree import EMPTY, WIDTH_MAX
-from concur.machines.redis.values import Collection, Encoded, Shared, Value
+from concur.machines.redis.values import Collection, Encoded, Shared
 from concur.messages import decode, encode
 from concur.values import Map
 
@@ -85,20 +87,37 @@ class _Version1(_Frame, frozen=True):
 
 def needs_version_4(state: Keyspace) -> bool:
     """Return whether `state` holds anything that came with feature level 4."""
-    return bool(state.quota) or any(each.kind == "stream" and each.order for each in _held(state))
+    return finish(_magic_of(state)) == MAGIC_4
 
 
-def _held(state: Keyspace) -> Iterator[Collection]:
+def _magic_of(state: Keyspace) -> Steps[bytes]:
+    """Return the magic string of the earliest version from 2 on that can hold `state`."""
+    if state.quota:
+        return MAGIC_4
+    magic = MAGIC_3 if state.lifted else MAGIC
     for space in (state, *state.databases.values()):
-        yield from (value for _, value, _ in _loose(space) if type(value) is Collection)
+        for batch in _collections(space):
+            if any(each.kind == "stream" and each.order for _, each in batch):
+                return MAGIC_4
+            if any(each.kind not in ("hash", "list") for _, each in batch):
+                magic = MAGIC_3
+            yield
+    return magic
+
+
+def _collections(space: Keyspace) -> Iterator[list[tuple[bytes, Collection]]]:
+    """Yield the collections with their keys, in any order, and in one list for each step."""
+    for batch in batched(entries(space.values.loose), FRAME_ITEMS):
+        found = [(key, v.value if type(v) is Expiring else v) for key, v in batch]
+        yield [(key, value) for key, value in found if type(value) is Collection]
 
 
 def to_pieces(state: Keyspace) -> Iterator[bytes]:
-    """Encode `state` in pieces, in the earliest version from 2 on that can hold it."""
-    if needs_version_4(state):
-        return frame_pieces(_frames(state, True), MAGIC_4)
-    is_later = state.lifted or any(each.kind not in ("hash", "list") for each in _held(state))
-    return frame_pieces(_frames(state, is_later), MAGIC_3 if is_later else MAGIC)
+    """Encode `state` in pieces. The first that is not empty is the magic string."""
+    steps = _magic_of(state)
+    while (magic := advance(steps)) is None:
+        yield b""
+    yield from frame_pieces(_frames(state, magic != MAGIC), magic)
 
 
 def to_version_1(state: Keyspace) -> bytes | None:
@@ -117,9 +136,9 @@ def to_version_1(state: Keyspace) -> bytes | None:
     return encode(plain)
 
 
-def _loose(space: Keyspace) -> Iterator[tuple[bytes, Value, int | None]]:
-    for key, v in space.values.loose.items():
-        yield (key, v.value, v.at_ms) if isinstance(v, Expiring) else (key, v, None)
+def _loose(space: Keyspace, key: bytes) -> tuple[bytes, Any, int | None]:
+    found = space.values.loose[key]
+    return (key, found.value, found.at_ms) if type(found) is Expiring else (key, found, None)
 
 
 def _is_large(value: Collection) -> bool:
@@ -139,20 +158,31 @@ def _frames(state: Keyspace, is_later: bool) -> Iterator[Any]:
     for number, space in ((0, state), *state.databases.items()):
         head = _Lifted if space.lifted else _Database
         yield head(number, space.now_ms, space.horizon, space.watched or Map())
-        numbers = space.values.pages.keys()
-        pages: list[Any] = space.values.pages.get_all(numbers)
-        for rows in in_frames(zip(numbers, pages, strict=True), lambda row: len(row[1])):
-            yield _Pages([at for at, _ in rows], [page for _, page in rows])
-        items: list[Any] = []
-        for key, value, at_ms in _loose(space):
-            if is_later and type(value) is Collection and _is_large(value):
-                yield from _frames_of(key, value, at_ms)
-            else:
-                items.append((key, value, at_ms))
-        # Encode one frame at a time: a list of all would be another copy of the store.
-        encoded: Any = (msgspec.Raw(encode((k, values.to_encoded(v), at))) for k, v, at in items)
-        yield from map(_Loose, in_frames(encoded, len))
+        yield from _page_frames(space.values.pages)
+        yield from _loose_frames(space, is_later)
     yield _End(state.shared, state.quota) if state.quota else ("end", state.shared)
+
+
+def _page_frames(pages: Map[int, bytes]) -> Iterator[_Pages]:
+    numbers = pages.keys() if len(pages) <= SORTED_ITEMS else range(PAGES)
+    rows = ((number, page) for number in numbers if (page := pages.get(number)) is not None)
+    for frame in in_frames(rows, lambda row: len(row[1])):
+        yield _Pages([at for at, _ in frame], [page for _, page in frame])
+
+
+def _loose_frames(space: Keyspace, is_later: bool) -> Iterator[Any]:
+    """Yield the frames of the large collections, and then those of the other loose values."""
+    large: set[bytes] = set()
+    for batch in _collections(space) if is_later else ():
+        large.update([key for key, value in batch if _is_large(value)])
+        yield None
+    for key in (yield from sort_steps(large)):
+        yield from _frames_of(*_loose(space, key))
+    keys = yield from sort_steps(key for key, _ in entries(space.values.loose))
+    items = (_loose(space, key) for key in keys if key not in large)
+    # Encode one frame at a time: a list of all would be another copy of the store.
+    encoded: Any = (msgspec.Raw(encode((k, values.to_encoded(v), at))) for k, v, at in items)
+    yield from map(_Loose, in_frames(encoded, len))
 
 
 def from_snapshot_steps(read: Callable[[int], bytes], size: int) -> Generator[None, None, Keyspace]:

@@ -1,10 +1,12 @@
 """Take a backup of a running node, without pausing it.
 
-The node first proves that it has executed every write that was acknowledged before the request. A
-forked child then encodes the state, as it does for a snapshot.
+The node first proves that it has executed every write that was acknowledged before the request. It
+then saves its state as it does for a snapshot: in slices, or in a forked child.
 """
 
 import asyncio
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, Protocol
 
@@ -19,7 +21,8 @@ from concur.serve.ops.readiness import Readiness
 from concur.serve.replica.divergence import Divergence
 from concur.serve.storage import layout
 from concur.serve.storage.identity import Identity
-from concur.serve.storage.snapshots import Job, Output, Saver
+from concur.serve.storage.slices import Slicer
+from concur.serve.storage.snapshots import Job, Saver
 from concur.serve.system.environment import env
 
 CATCH_UP_S_MAX = 10.0
@@ -83,26 +86,55 @@ async def open_backup(server: Source) -> BinaryIO:
         other_groups=tuple(config.groups), nodes=server.nodes,
         followers=server.directory.book.added,
     )  # fmt: skip
+    with server.store.versions.held():
+        return await _save(server, header)
+
+
+async def _save(server: Source, header: Header) -> BinaryIO:
+    """Write the current state to a file, and return it open and without a name."""
     disk, name = server.store.disk, layout.OUTGOING + env.token(4)
-    state = server.committed.machine_state
-
-    def encode(out: Output) -> None:
-        out.write(files.contents(header, server.machine, state))
-
-    def check(written: str) -> None:
-        files.verify(disk.directory / written).check(server.machine)
-
-    saver = Saver(disk)
+    saver, loop, is_due = Saver(disk), asyncio.get_running_loop(), asyncio.Event()
     try:
-        saver.save(Job(name, encode, check, lambda: None))  # forks before the state can change
+        saver.save(_job(server, header, name))  # before the state can change
+        loop.add_reader(saver.fd, is_due.set)
         while not saver.completed():
             if saver.error:
-                raise DefiniteError(f"{config.node} cannot write a backup in {disk}: {saver.error}")
-            await asyncio.sleep(POLL_S)
+                raise DefiniteError(f"{header.node} cannot write a backup in {disk}: {saver.error}")
+            await is_due.wait()
+            is_due.clear()
         return (disk.directory / name).open("rb")
     finally:
-        saver.close()
-        disk.discard((name, f"{name}.part"))
+        loop.remove_reader(saver.fd)
+        saver.abandon()
+        disk.free(partial(_clean_up, saver, name))
+
+
+def _job(server: Source, header: Header, name: str) -> Job:
+    machine, state = server.machine, server.committed.machine_state
+    folder = server.store.disk.directory
+    if not server.store.uses_slices():
+        return Job(
+            name,
+            lambda out: out.write(files.contents(header, machine, state)),
+            lambda written: files.verify(folder / written).check(machine),
+            lambda: None,
+        )
+    slicer = Slicer(machine.capture(state), partial(files.contents, header, machine))
+    return Job(
+        name,
+        lambda out: out.write(slicer),
+        lambda written: files.verify(folder / written),
+        lambda: None,
+        lost=lambda: None,
+        slicer=slicer,
+    )
+
+
+def _clean_up(saver: Saver, name: str) -> None:
+    saver.close()
+    with suppress(OSError):  # the next start removes them
+        saver.disk.remove(name)
+        saver.disk.remove(f"{name}.part")
 
 
 async def _catch_up(server: Source, readiness: Readiness) -> bool:

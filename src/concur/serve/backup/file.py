@@ -33,7 +33,7 @@ from concur.machines.base import Machine
 from concur.machines.batch import Batch
 from concur.machines.coordination.machine import KeepsStore
 from concur.machines.redis.keyspace import Keyspace
-from concur.machines.redis.snapshot import needs_version_4
+from concur.machines.redis.snapshot import MAGIC, MAGIC_3, MAGIC_4, needs_version_4
 from concur.serve.storage.disk import PIECE_BYTES, Disk
 from concur.serve.storage.snapshots import is_trusted
 from concur.serve.system.environment import env
@@ -110,17 +110,29 @@ def encode(header: Header, machine: Machine[Any, Any], state: Any) -> bytes:
 
 
 def contents(header: Header, machine: Machine[Any, Any], state: Any) -> Iterator[bytes]:
-    """Return `encode` in pieces. The size comes first, so a streamed state is encoded twice."""
+    """Yield `encode` in pieces. The size comes first, so a streamed state is encoded twice."""
     pieces = machine._stream(state)
-    size = sum(map(len, pieces))
-    version = DOMAINS if header.imported_revision else _version(machine, state)
-    return framed(header, size, machine._stream(state) if machine._streams() else pieces, version)
+    again = machine._stream(state) if machine._streams() else pieces  # at the same feature level
+    version = DOMAINS if header.imported_revision else _version(machine)
+    size, first = 0, b""
+    for piece in pieces:
+        size, first = size + len(piece), first or piece[: len(MAGIC_4)]
+        yield b""  # a pause (`concur.serve.storage.slices`)
+    if isinstance(state, Keyspace) and _has_version_4(state, first):
+        version = max(version, QUOTAS)
+    yield from framed(header, size, again, version)
 
 
-def _version(machine: Machine[Any, Any], state: Any) -> int:
+def _has_version_4(state: Keyspace, first: bytes) -> bool:
+    """A subclass may have its own format. Otherwise the first bytes save a pass over the state."""
+    is_known = first in (MAGIC, MAGIC_3, MAGIC_4)
+    return first == MAGIC_4 if is_known else needs_version_4(state)
+
+
+def _version(machine: Machine[Any, Any]) -> int:
     if isinstance(machine, Batch) and isinstance(machine.inner, KeepsStore):
         return QUOTAS if machine.used_level >= QUOTAS else FORMAT
-    return QUOTAS if isinstance(state, Keyspace) and needs_version_4(state) else FORMAT
+    return FORMAT
 
 
 def framed(

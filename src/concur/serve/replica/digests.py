@@ -21,6 +21,7 @@ from concur.effects import Decide, Observe
 from concur.machines import Machine
 from concur.machines.digest import digest_steps
 from concur.messages import Command, digest, encode
+from concur.serve.storage.versions import OldVersions
 from concur.serve.system.environment import env
 from concur.sessions import Sessions
 
@@ -49,6 +50,7 @@ class Digester:
         self._reached: tuple[Command, list[Any], float] | None = None  # arguments of `_digest`
         self._work: asyncio.Task[None] | None = None
         self._rest_until_s = self._slice_end_s = 0.0
+        self.versions = OldVersions()
         self.seen_s = env.monotonic()
         """When the replica last executed a barrier."""
 
@@ -83,11 +85,12 @@ class Digester:
     async def _digest(self, barrier: Command, held: list[Any], cost_s: float) -> None:
         began_s, result = env.monotonic(), None
         steps = self._steps(held)
-        while result is None:
-            await asyncio.sleep(PAUSE_S)
-            start_s, self._slice_end_s = env.thread_time(), env.monotonic() + SLICE_S
-            result = advance(steps)
-            cost_s += env.thread_time() - start_s
+        with self.versions.held():
+            while result is None:
+                await asyncio.sleep(PAUSE_S if self.versions.room is None else 0)
+                start_s, self._slice_end_s = env.thread_time(), env.monotonic() + SLICE_S
+                result = advance(steps)
+                cost_s += env.thread_time() - start_s
         self._work, self._rest_until_s = None, began_s + cost_s / (2 * CPU_SHARE)
         self._done(digest(encode(barrier)), result, cost_s)
 

@@ -83,6 +83,7 @@ class Divergence(Service):
 
     def start(self) -> None:
         server, name = self.server, self.server.config.machine
+        self._digester.versions = server.store.versions
         try:
             self._scheme = digest_of(server.machine, server.machine.initial()) or b""
             if not self._scheme:

@@ -3,9 +3,7 @@
 A replica must store whatever the others commit, so its report of no room stops growth everywhere.
 It withdraws that report if it can fall behind instead (`concur.serve.ops.shortage`).
 
-Memory is budgeted, not measured: the allocator keeps the pages of deleted data, and the peak comes
-only with the next snapshot, whose process copies the pages that it touches. Beside it, either
-the log has grown to the size of the state, or that process restores the state as a test.
+`concur.serve.storage.budget` says how much of the memory the state and the log may take.
 """
 
 import asyncio
@@ -17,7 +15,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from concur._internal.hooks import hook
-from concur.features import QUOTAS
+from concur.features import COLLECTIONS, QUOTAS
+from concur.logs import Log
 from concur.machines import Machine, Redis
 from concur.machines.redis.keyspace import Keyspace
 from concur.machines.redis.quota import EMPTY_BYTES, used_bytes
@@ -25,12 +24,13 @@ from concur.machines.redis.snapshot import needs_version_4
 from concur.messages import encode
 from concur.node import Node
 from concur.parts.parameters import LOG_ENTRIES_MAX
-from concur.parts.transfer import Snapshots
+from concur.parts.transfer import LARGE_BYTES, Snapshots
 from concur.serve.interfaces import Core
 from concur.serve.ops.findings import Finding
 from concur.serve.pipeline.room import EXPANSION_MAX, ROUTE, Report, Resource
 from concur.serve.pipeline.throttle import LOG
 from concur.serve.service import Service
+from concur.serve.storage import budget, eviction
 from concur.serve.system.environment import env
 
 POLL_S, POLLS_PER_LIMIT = 0.25, 20
@@ -38,10 +38,10 @@ STEP_BYTES = 256 << 10
 """The least growth of the journal after which a node measures ahead of its next poll."""
 AMPLE_BYTES = 128 << 20
 """More room than this is not announced."""
-BASE_BYTES, LOG_BYTES, STATE_COPIES = 64 << 20, 256 << 20, 4
-"""The memory for an empty node, at most for its log and buffers, and for each byte of state."""
 LOG_SHARE, LOG_BYTES_MIN = 32, 4 << 20
-"""`log_bytes_max` is at most this share of the memory. The log can reach three times that."""
+"""`log_bytes_max` is at most this share of the memory."""
+RESTORED_PER_BYTE = 8
+"""The most memory that a byte of a snapshot takes once it is restored, with tiny keys."""
 MEMORY_PER_ENTRY = 16 << 10
 """The default of `log_entries_max` grows to one entry for each so many bytes of memory."""
 LOG_STEPS, LOG_RESERVE_BYTES_MIN = 64, 16 << 20
@@ -71,6 +71,10 @@ class Capacity(Service):
         """Called before the node reports a full disk or memory. It may `withdraw`."""
         self.memory = self.used = self.quota = 0
         self._total = self._budget = 0  # of all groups in this process
+        self._history_bytes = 0  # set aside, in addition to the budget
+        self._sliced: Snapshots[Any] | None = None  # the replica, if it may save in slices
+        self._has_log = False  # in a `Log`, which can be evicted
+        self._written = self._disk_call = 0
         self._limit = env.memory_limit()
         self._rooms: dict[str, int] = {}
         self._has_seen_data = False
@@ -95,8 +99,29 @@ class Capacity(Service):
             server.protocol.set_params(**{name: entries})
 
     def start(self) -> None:
-        self.server.store.on_sync.append(self._on_sync)
-        self.server.spawn(self._watch())
+        server, store = self.server, self.server.store
+        store.on_sync.append(self._on_sync)
+        server.spawn(self._watch())
+        self._sliced = replica = _sliced_replica(server)
+        if replica is not None:
+            self._has_log = Log in map(type, replica.persisted().values())
+            store.may_slice = self._may_slice
+            server.spawn(eviction.make_room(store, replica, self._is_crowded))
+
+    def _may_slice(self) -> bool:
+        """Users' replicated objects, and Redis's first format, are encoded in one step."""
+        server, machine = self.server, self.server.upgrades.machine
+        is_known = machine.inner.footprint(server.committed.machine_state).memory is not None
+        return is_known and machine.feature_level >= COLLECTIONS
+
+    def _is_crowded(self, snapshot_bytes: int) -> bool:
+        """Return whether a snapshot of that size may not fit beside the state and the log."""
+        restored = min(RESTORED_PER_BYTE * snapshot_bytes, self._budget) + 2 * self._history_bytes
+        held = self._total * (2 if self._holds_versions() else 1) + self.server.store.journal.size
+        return held + restored > budget.usable(self.memory_limit)
+
+    def _holds_versions(self) -> bool:
+        return self.server.store.saver.has_jobs or self.server.store.versions.holders > 0
 
     def report(self, resource: str, size: int) -> None:
         """Note that `resource` has room for `size` more bytes of commands."""
@@ -134,6 +159,8 @@ class Capacity(Service):
         total = self._total - self.memory + size
         if "memory" not in self._rooms:  # it is not limited for this machine
             return True
+        if self._is_exhausted:
+            return False
         if with_room:
             return total <= REJOINING * self._budget
         return total <= max(self._budget, self._total) + self._batch_bytes()
@@ -141,6 +168,11 @@ class Capacity(Service):
     def _batch_bytes(self) -> int:
         """Return by how much the writes in flight may exceed the budget."""
         return min(self.memory_limit // 16, AMPLE_BYTES // 2)
+
+    @property
+    def _is_exhausted(self) -> bool:
+        """Whether old versions fill a follower's memory. A leader just stops its writers."""
+        return self.server.store.versions.is_exhausted and not self.server.coordinates()
 
     @property
     def memory_limit(self) -> int:
@@ -151,8 +183,8 @@ class Capacity(Service):
         return (self._report.quota or 0) < 0
 
     def free_memory(self) -> int:
-        """Return by how many bytes the state may still grow."""
-        return self._budget - self._total
+        """Return by how many bytes the state and its history may still grow."""
+        return self._budget + self._history_bytes - self._total
 
     def link_up(self, peer: str) -> None:
         if self._report != Report(1, {}, None):
@@ -169,12 +201,26 @@ class Capacity(Service):
         while True:
             self._limit = env.memory_limit()  # an operator can change it at any time
             for _ in range(POLLS_PER_LIMIT):
+                self._measure_versions()
                 self.measure(is_poll=True)
                 self._measure_log(is_poll=True)
                 await asyncio.sleep(POLL_S)
 
+    def _measure_versions(self) -> None:
+        store, last_call = self.server.store, self._disk_call
+        self._disk_call = call = store.saver.disk_call
+        if self._holds_versions() and store.snapshot_bytes >= LARGE_BYTES and store.uses_slices():
+            is_stalled = bool(store.saver.error) or 0 < call == last_call
+            log_bytes = min(self._log_bytes(), store.snapshot_bytes) * 3 // 2  # with its tail
+            reserved = max(log_bytes - store.journal.size, 0)
+            store.versions.measure(self.memory_limit, reserved, self._written, is_stalled)
+        else:
+            store.versions.reset()
+
     def _measure_log(self, is_poll: bool = False) -> None:
         """Announce the room in a leader's log, once a slow snapshot has left less than half.
+
+        Any node announces the room that old versions of its state leave.
 
         Clients use up what is announced within seconds. A save may well take as long again as it
         has taken, so the room is spread over that time.
@@ -190,6 +236,8 @@ class Capacity(Service):
             if 2 * steps < LOG_STEPS and self.server.coordinates():
                 room = max(steps, 0) * allowance / LOG_STEPS
                 left = min(left, math.ceil(room / saving_s), AMPLE_BYTES - 1)
+        if (versions := self.server.store.versions.room) is not None and self._holds_versions():
+            left = min(left, versions, AMPLE_BYTES - 1)
         if is_poll or left != self._rooms.get(LOG):
             self.report(LOG, left)
 
@@ -212,26 +260,43 @@ class Capacity(Service):
     def measure(self, is_poll: bool = False) -> None:
         """Compare the size of the state with the memory that it may take."""
         server, limit, machine = self.server, self._limit[0], self.server.upgrades.machine.inner
-        left = limit - BASE_BYTES - min(LOG_BYTES, limit // 3)
-        self._budget = max(left, limit // 8) // STATE_COPIES
+        self._written += max(server.store.journal.size - self._journal_bytes, 0)
         self._journal_bytes, memory = server.store.journal.size, None
         if server.shards is None and server.config.node in server.topology.universe:
             memory, self.used, self.quota = hook(machine, "footprint")(
                 server.committed.machine_state
             )
+        is_sliced = self._sliced is not None and memory is not None
+        if is_sliced and memory is not None:
+            memory += budget.overhead(machine, server.committed.machine_state)
+        self._budget, self._history_bytes = (
+            budget.sliced(limit, machine, self._has_log) if is_sliced else budget.forked(limit)
+        )
         if isinstance(machine, Redis) and server.upgrades.used < QUOTAS:
             self._check_restored()
         if memory is not None or is_poll:
             self.memory = self._estimated() if memory is None else memory
         self._total = self._all_memory()
+        if self._sliced is not None:
+            self._sliced.limit_log(self._log_bytes() if is_sliced else 0)
         if getattr(hook(machine, "may_grow"), "__func__", None) is Machine.may_grow:
             return  # refusing all writes would leave no way to delete
-        was_full, self.lacks_memory = self.lacks_memory, self._total > self._budget
+        was_full = self.lacks_memory
+        self.lacks_memory = self._total > self._budget or self._is_exhausted
         if was_full and self.lacks_memory and not is_poll:
             return
         # Until it is full, a node has room for any one batch. Most writes replace other data.
         room = self._budget - self._total + self._batch_bytes()
         self.report("memory", 0 if self.lacks_memory else room)
+
+    def _log_bytes(self) -> int:
+        """Return this group's share of the memory for logs, or 0 if the operator has chosen it."""
+        server = self.server
+        if "log_bytes_max" in server.config.parameters:
+            return 0
+        room = budget.log_bytes(self.memory_limit, self._total + self._history_bytes, self._has_log)
+        least: int = server.replica.params.log_bytes_max
+        return max(room * self.memory // max(self._total, 1), least)
 
     def _check_restored(self) -> None:
         """Use feature level 4 if the first data, which may have come with a backup, needs it."""
@@ -253,7 +318,10 @@ class Capacity(Service):
             if peer != node:
                 cause = f"the {resource} of {peer} is full{REFUSED}"
                 yield Finding(resource, "warning", cause, "make room there, or delete data")
-        if self._rooms.get(LOG) == 0:
+        if self.server.store.versions.room == 0:
+            cause = f"the memory of {node} is full until a snapshot or backup is saved"
+            yield Finding("memory", "warning", cause, "check its disk, or give it more memory")
+        elif self._rooms.get(LOG) == 0:
             cause = f"the log of {node} is full until its snapshot is saved{REFUSED}"
             yield Finding(LOG, "warning", cause, "check its disk, or raise log_bytes_max")
         if self.used > NEARLY * self.quota > 0:
@@ -272,6 +340,19 @@ class Capacity(Service):
         yield "data_bytes", "The memory that the state takes.", self.memory
         yield "data_quota_bytes", "The store's quota, or 0.", self.quota
         yield "data_capacity_bytes", "The size at which memory is full.", self._budget
+
+
+def _sliced_replica(server: Core) -> Snapshots[Any] | None:
+    """Return the replica if its machine is built in, and it saves a large state only rarely.
+
+    A replica that saves all the time is better off with a child process, on another core.
+    """
+    replica, machine = server.replica, server.upgrades.machine.inner
+    if server.shards is not None or not isinstance(replica, Snapshots):
+        return None
+    is_built_in = type(machine).__module__.startswith("concur.") and machine._streams()
+    saves_rarely = replica.postpones_snapshots_ and server.protocol.tags.durable
+    return replica if is_built_in and saves_rarely else None
 
 
 def _saving(node: Node[Any]) -> list[Snapshots[Any]]:

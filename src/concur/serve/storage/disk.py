@@ -261,10 +261,14 @@ class Disk:
         # A retry starts over: on NFS, the error may be that of an earlier part, which is lost.
         self.reserve.cover(self._write, file, data, at)
 
-    def _write(self, file: int, data: Any, at: int) -> None:
+    def write_whole(self, file: int, data: Any, at: int) -> None:
+        """Like `write`, in one system call. A thread waits for the interpreter after each."""
+        self.reserve.cover(self._write, file, data, at, len(data))
+
+    def _write(self, file: int, data: Any, at: int, step: int = WRITE_BYTES_MAX) -> None:
         rest = memoryview(data)
         while rest:
-            written = os.pwrite(file, rest[:WRITE_BYTES_MAX], at)
+            written = os.pwrite(file, rest[:step], at)
             rest = rest[written:]
             at += written
 

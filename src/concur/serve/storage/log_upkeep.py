@@ -16,7 +16,7 @@ from concur.serve.system.environment import env
 
 POLL_S = 0.25
 LARGE_BYTES = 128 << 20
-"""The size of the journal below which one step is short enough."""
+"""The size of the journal below which one step is short enough, beside a small state."""
 
 
 class LogUpkeep(Service):
@@ -43,10 +43,11 @@ class LogUpkeep(Service):
     def _steps(self) -> Steps[None]:
         older, self._held = self._held, []
         logs: list[Log[Any]] = []
-        if self.server.store.journal.size >= LARGE_BYTES:
+        store = self.server.store
+        if store.journal.size >= LARGE_BYTES or store.snapshot_bytes >= LARGE_BYTES // 4:
             logs = [each for each in self.server.replica.persisted().values() if type(each) is Log]
             # The journal has its own logs of the same entries, and may be the last to drop them.
-            self._held = logs + self.server.store.logs()
+            self._held = logs + store.logs()
         yield from free_steps(older, self._slice_is_over)
         for log in logs:
             for length in range(len(log._buffer.chains), len(log) + 1):

@@ -1,8 +1,11 @@
-"""Write snapshot files atomically in a forked child process, and read them back.
+"""Write snapshot files atomically in the background, and read them back.
 
-Encoding a large state machine takes long. A forked child gets a frozen copy of the state for the
-cost of copying the page tables. It encodes, writes, syncs and renames the file while the parent's
-event loop keeps running. The child must never act as the node, so it:
+Encoding a large state machine takes long. The event loop encodes a built-in machine in slices, and
+a thread writes the file (`concur.serve.storage.slices`).
+
+For other machines, a forked child gets a frozen copy of the state for the cost of copying the page
+tables. It encodes, writes, syncs and renames the file while the parent's event loop keeps running.
+The child must never act as the node, so it:
 
 * runs none of the parent's signal handlers, `atexit` hooks or `finally` blocks, and ends with
   `os._exit`;
@@ -32,6 +35,7 @@ import threading
 import warnings
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Iterator
+from functools import partial
 from typing import Any, NoReturn
 from urllib.parse import quote, unquote
 
@@ -47,6 +51,7 @@ from concur.parts.snapshot_decoder import decode_steps, running_digest, state_he
 from concur.parts.transfer import LARGE_BYTES, encode_snapshot, snapshot_pieces
 from concur.serve.storage.disk import Damaged, Disk, Mismatch
 from concur.serve.storage.identity import ADVICE
+from concur.serve.storage.slices import Abandoned, Slicer
 from concur.serve.system.environment import env
 
 NICE = 5
@@ -99,6 +104,7 @@ class Output:
         self._call = call or bytearray(1)
         self._calls = 0
         self._buffer, self._flushed = bytearray(), 0
+        self._write = disk.write
 
     def write(self, pieces: Iterable[bytes]) -> int:
         """Append `pieces`, and return the size of the file."""
@@ -120,17 +126,20 @@ class Output:
     def digest(self, start: int) -> bytes:
         """Return the digest of the file from `start` on, which is in the first piece."""
         found = running_digest()
-        for piece in self._disk.pieces(self._name, start) if self._flushed else ():
+        for piece in self._read(start) if self._flushed else ():
             found.update(piece)
         found.update(self._buffer[0 if self._flushed else start :])
         return found.digest()
+
+    def _read(self, start: int) -> Iterator[bytes]:
+        return self._disk.pieces(self._name, start)
 
     def flush(self) -> None:
         """Make the contents durable."""
         data, self._buffer = self._buffer, bytearray()
         with self.waiting():
             self._disk.check_room(len(data))
-            self._disk.write(self._file, data, self._flushed)
+            self._write(self._file, data, self._flushed)
             self._disk.sync(self._file)
         self._flushed += len(data)
 
@@ -142,17 +151,55 @@ class Output:
         self._call[0] = 0
 
 
+class ThreadOutput(Output):
+    """An `Output` for a thread. It makes few system calls, and stops once it is `abandoned`."""
+
+    def __init__(self, disk: Disk, file: int, name: str, call: mmap.mmap | None) -> None:
+        super().__init__(disk, file, name, call)
+        self._write = disk.write_whole
+        self.abandoned = False
+
+    def _read(self, start: int) -> Iterator[bytes]:
+        for at in range(start, self._flushed, 2 * SYNC_BYTES):
+            with self.waiting():
+                piece = os.pread(self._file, 2 * SYNC_BYTES, at)
+            yield piece
+
+    def waiting(self) -> Any:
+        if self.abandoned:
+            raise Abandoned
+        return super().waiting()
+
+
 def content(name: str, snapshot: Snapshot, machine: Machine[Any, Any], out: Output) -> None:
     """Write the contents of the file `name`: a header and the encoded snapshot."""
     before, held, after = snapshot_pieces(snapshot)
     if held is None:
-        end = out.write([bytes(_HEAD.size), encode_snapshot(snapshot, machine)])
+        _seal(name, out.write([bytes(_HEAD.size), encode_snapshot(snapshot, machine)]), out)
     else:
-        gap = bytes(5)  # room for the longest `state_header`
-        start = out.write([bytes(_HEAD.size) + before + gap])
-        size = out.write(machine._stream(machine.release(held))) - start
-        out.replace(start - len(gap), start, state_header(size, len(after)))
-        end = out.write([after])
+        _write_around(name, before, machine._stream(machine.release(held)), after, out)
+
+
+def sliced_content(
+    name: str, snapshot: Snapshot, machine: Machine[Any, Any]
+) -> tuple[Callable[[Output], None], Slicer]:
+    """Return the `encode` and the `slicer` of a job that writes what `content` does."""
+    before, held, after = snapshot_pieces(snapshot)
+    slicer = Slicer(held, lambda captured: machine._stream(machine.release(captured)))
+    return partial(_write_around, name, before, slicer, after), slicer
+
+
+def _write_around(
+    name: str, before: bytes, state: Iterable[bytes], after: bytes, out: Output
+) -> None:
+    gap = bytes(5)  # room for the longest `state_header`
+    start = out.write([bytes(_HEAD.size) + before + gap])
+    size = out.write(state) - start
+    out.replace(start - len(gap), start, state_header(size, len(after)))
+    _seal(name, out.write([after]), out)
+
+
+def _seal(name: str, end: int, out: Output) -> None:
     head = _HEAD.pack(_MAGIC, digest(name.encode()), out.digest(_HEAD.size), end - _HEAD.size)
     out.replace(0, _HEAD.size, head)
 
@@ -226,8 +273,10 @@ class Job(msgspec.Struct, eq=False):
 
     `encode` writes the file. `check` gets its temporary name, and raises to reject it.
 
-    A job with a `lost` callback releases its state once a child process has a copy. If that attempt
-    fails, the job ends with a call of `lost`.
+    A job with a `lost` callback releases its state once a child process has a copy, or once it
+    is encoded. If that attempt fails, the job ends with a call of `lost`.
+
+    With a `slicer`, `encode` and `check` run in a thread, and must not touch the state.
     """
 
     name: str
@@ -235,6 +284,7 @@ class Job(msgspec.Struct, eq=False):
     check: Callable[[str], object]
     done: Callable[[], None]
     lost: Callable[[], None] | None = None
+    slicer: Slicer | None = None
     disk_call: mmap.mmap | None = None
     """A byte that is shared with the child. It numbers the current wait for the disk, or is 0."""
 
@@ -242,7 +292,8 @@ class Job(msgspec.Struct, eq=False):
 class Saver:
     """Saves snapshots in the background, one at a time and in order.
 
-    Not thread-safe. When `fd` becomes readable, call `completed` to collect the finished jobs.
+    Not thread-safe. When `fd` becomes readable, call `completed`, which encodes the next slice and
+    collects the finished jobs.
     """
 
     def __init__(self, disk: Disk) -> None:
@@ -253,6 +304,7 @@ class Saver:
         self._results: deque[str] = deque()  # result of the running job: its error, or ""
         self._waiter: threading.Thread | None = None
         self._child = 0
+        self._sliced: tuple[Slicer, ThreadOutput] | None = None
         self._busy = False
         self.retry_at: float | None = None
         self.error = ""  # of the last finished attempt
@@ -295,7 +347,9 @@ class Saver:
         except OSError as error:
             self._finish(str(error))
             return
-        if not (self.disk.concurrent and env.concurrent):
+        if job.slicer is not None:
+            self._start_slices(job, job.slicer, file)
+        elif not (self.disk.concurrent and env.concurrent):
             self._finish(_write_snapshot(self.disk, job, file))
             self.disk.close(file)
         elif hasattr(os, "fork"):
@@ -314,8 +368,10 @@ class Saver:
         with contextlib.suppress(BlockingIOError):
             while os.read(self.fd, 64):
                 pass
+        if self._sliced is not None and not self._run_slice(self._sliced[0]):
+            return []
         done = []
-        while self._results:
+        while self._results and self._sliced is None:
             error = self.error = self._results.popleft()
             self._reap()
             self._busy = False
@@ -329,7 +385,7 @@ class Saver:
                 with contextlib.suppress(OSError):
                     self.disk.remove(f"{job.name}.part")
                 self.retry_at = env.monotonic() + RETRY_S
-                if job.encode is None and job.lost is not None:
+                if (job.encode is None or job.slicer is not None) and job.lost is not None:
                     self._queue.popleft()
                     job.lost()
             else:
@@ -338,9 +394,17 @@ class Saver:
                 self.start()
         return done
 
-    def close(self) -> None:
-        """Abandon all jobs and kill the child process."""
+    def abandon(self) -> None:
+        """Drop all jobs, and tell the thread to stop. Any thread may then call `close`."""
         self._queue.clear()
+        if self._sliced is not None:
+            (slicer, out), self._sliced = self._sliced, None
+            out.abandoned = True
+            slicer.abandon()
+
+    def close(self) -> None:
+        """Abandon all jobs, kill the child process, and wait for it or for the thread."""
+        self.abandon()
         if self._child:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(self._child, signal.SIGKILL)
@@ -365,16 +429,40 @@ class Saver:
 
     def _finish(self, error: str) -> None:
         self._results.append(error)
+        self._wake()
+
+    def _wake(self) -> None:
         env.write_pipe(self._wake_fd, b"\0")
+
+    def _start_slices(self, job: Job, slicer: Slicer, file: int) -> None:
+        out = ThreadOutput(self.disk, file, f"{job.name}.part", job.disk_call)
+        slicer.begin(self._wake, keep=job.lost is None)
+        self._sliced = slicer, out
+        try:
+            self._start_thread(self._save_in_thread, job, file, out)
+        except RuntimeError as error:  # no memory, or too many threads
+            self._waiter = None
+            self.disk.close(file)
+            self._finish(str(error))
+
+    def _run_slice(self, slicer: Slicer) -> bool:
+        """Return whether the attempt has ended, both here and in the thread."""
+        if self._results and self._results[0]:
+            slicer.abandon()
+        slicer.run_slice()
+        if slicer.is_running or not self._results:
+            return False
+        self._sliced = None
+        return True
 
     def _start_thread(self, target: Callable[..., None], *arguments: Any) -> None:
         self._waiter = threading.Thread(target=target, args=arguments, daemon=True)
         self._waiter.start()
 
-    def _save_in_thread(self, job: Job, file: int) -> None:
-        """Save a snapshot on a platform without fork. Runs in its own thread."""
+    def _save_in_thread(self, job: Job, file: int, out: Output | None = None) -> None:
+        """Save a snapshot from slices, or on a platform without fork. Runs in its own thread."""
         try:
-            self._finish(_write_snapshot(self.disk, job, file))
+            self._finish(_write_snapshot(self.disk, job, file, out))
         finally:
             self.disk.close(file)
 
@@ -411,11 +499,11 @@ class Saver:
             self._finish(result.decode("utf-8", "replace") or "the child process died")
 
 
-def _write_snapshot(disk: Disk, job: Job, file: int) -> str:
+def _write_snapshot(disk: Disk, job: Job, file: int, out: Output | None = None) -> str:
     """Write, sync and rename the snapshot file. Return an error message, or "" on success."""
     assert job.encode is not None
     try:
-        job.encode(out := Output(disk, file, f"{job.name}.part", job.disk_call))
+        job.encode(out := out or Output(disk, file, f"{job.name}.part", job.disk_call))
         out.flush()
         job.check(f"{job.name}.part")
         with out.waiting():

@@ -64,6 +64,7 @@ from concur.serve.storage.identity import ADVICE, FILE, Identity, Record
 from concur.serve.storage.journal import Journal
 from concur.serve.storage.layout import SET_ASIDE
 from concur.serve.storage.snapshot_reader import SnapshotReader
+from concur.serve.storage.versions import OldVersions
 from concur.serve.system.environment import env
 
 SEGMENT_BYTES_MAX = 64 << 20
@@ -126,6 +127,10 @@ class Store:
         Each is called with `syncs` before a successful `sync` returns.
     finish_steps : callable
         Set by a caller that runs `sync_steps` in the background. It must run them to their end.
+    may_slice : callable
+        Set by a caller that knows the state. Returns whether it can be encoded in short steps.
+    versions : OldVersions
+        Counts what else holds an old version of the state.
     damage : list of str
         What was wrong with each file that `repair` has dealt with.
     set_aside_bytes : int
@@ -155,6 +160,8 @@ class Store:
         self._dropped: list[str] = []  # snapshot files of dropped children, until the next sync
         self.on_sync: list[Callable[[int], None]] = []
         self.finish_steps: Callable[[], None] = lambda: None
+        self.may_slice: Callable[[], bool] = lambda: False
+        self.versions = OldVersions()
         self._vet: Callable[[Disk, int], None] | None = None
         self.damage: list[str] = []
         self._repair = False
@@ -518,9 +525,17 @@ class Store:
             snapshots.remove_older(self.disk, {(place, path): index})
 
         name = snapshots.name_of(place, path, index)
-        encode = partial(snapshots.content, name, save.snapshot, self.machine)
-        check = partial(snapshots.check_loadable, self.disk, self.machine)
-        self.saver.save(snapshots.Job(name, encode, check, saved, lost))
+        if self.uses_slices():
+            encode, slicer = snapshots.sliced_content(name, save.snapshot, self.machine)
+            self.saver.save(snapshots.Job(name, encode, lambda _: None, saved, lost, slicer))
+        else:
+            encode = partial(snapshots.content, name, save.snapshot, self.machine)
+            check = partial(snapshots.check_loadable, self.disk, self.machine)
+            self.saver.save(snapshots.Job(name, encode, check, saved, lost))
+
+    def uses_slices(self) -> bool:
+        """Return whether the state is now saved in slices, and not by a child process."""
+        return self.disk.concurrent and env.concurrent and self.may_slice()
 
     def _record_size(self, name: str) -> None:
         self.snapshot_bytes = self.journal.snapshot_bytes = self.disk.size(name)

@@ -1,0 +1,80 @@
+"""Divide a node's memory among its state, its log and the rest.
+
+The size of the state is computed, not measured, because the allocator keeps the pages of deleted
+data. How many times that size must fit depends on the node's worst moment:
+
+| node | worst moment | copies |
+| --- | --- | --- |
+| saves in slices, and can evict its log | it installs a snapshot beside its old state | 2 |
+| saves in slices | the same, with its log in memory | 3 |
+| forks | the child has copied the state, and restores it as a test; the log is as large | 4 |
+
+At other times, the room of the second copy holds the log, the clients' buffers and old versions of
+the state (`concur.serve.storage.versions`).
+"""
+
+from typing import Any, NamedTuple
+
+from concur.machines import Machine
+from concur.machines.coordination.machine import KeepsStore
+from concur.machines.redis.keyspace import Keyspace
+from concur.machines.redis.quota import overhead_bytes
+
+BASE_BYTES = 64 << 20
+"""The memory of an empty node."""
+FORKED_LOG_BYTES, FORKED_COPIES = 256 << 20, 4
+"""What a node that forks reserves at most for its log and buffers, and for each byte of state."""
+SPARE_SHARE = 12
+"""The share of the memory that is left for buffers even while a snapshot is installed."""
+BUFFER_SHARE = 8
+"""The share that is left for them at other times."""
+HISTORY_BYTES = 48 << 20
+"""The memory of the history that a coordination store keeps however full it is."""
+KEY_OVERHEAD_BYTES = 100
+"""What a key of a coordination store takes beyond its `footprint`, in a fragmented heap."""
+
+
+class Budget(NamedTuple):
+    """The most memory for the state, and what is set aside for the least history of a store."""
+
+    state: int
+    history: int = 0
+
+
+def forked(limit: int) -> Budget:
+    """Return the budget of a node with `limit` bytes that saves snapshots in a child process."""
+    left = limit - BASE_BYTES - min(FORKED_LOG_BYTES, limit // 3)
+    return Budget(max(left, limit // 8) // FORKED_COPIES)
+
+
+def sliced(limit: int, machine: Machine[Any, Any], can_evict: bool) -> Budget:
+    """Return the budget of a node that saves snapshots in slices."""
+    least = forked(limit).state
+    state = max(usable(limit) // (2 if can_evict else 3), least)
+    history = min(HISTORY_BYTES, state - least) if isinstance(machine, KeepsStore) else 0
+    return Budget(state - history, history)
+
+
+def usable(limit: int) -> int:
+    """Return the memory for all copies of the state, and for the log."""
+    return limit - BASE_BYTES - limit // SPARE_SHARE
+
+
+def log_bytes(limit: int, state_bytes: int, can_evict: bool) -> int:
+    """Return by how much the log may grow between two snapshots that are saved in slices.
+
+    It gets a third of what is free, and grows by a third more while a snapshot is saved. The rest
+    is for old versions of the state. A restart, which holds the journal twice, also fits.
+    """
+    free = limit - BASE_BYTES - limit // BUFFER_SHARE - (1 if can_evict else 2) * state_bytes
+    return free // 3
+
+
+def overhead(machine: Machine[Any, Any], state: Any) -> int:
+    """Return what a built-in machine's state takes beyond its `footprint`, in constant time.
+
+    A node that forks has enough slack to ignore it.
+    """
+    if isinstance(machine, KeepsStore):
+        return KEY_OVERHEAD_BYTES * machine.store_of(state).count()
+    return overhead_bytes(state) if isinstance(state, Keyspace) else 0

@@ -1,0 +1,216 @@
+"""What a node admits, and how it keeps its log and old versions within its memory."""
+
+import os
+import sys
+import tracemalloc
+
+import pytest
+
+from concur.logs import Evicted, Log
+from concur.machines import Redis
+from concur.machines.coordination import Coordination, Put
+from concur.machines.redis import Set, SetWith
+from concur.parts.transfer import TakeSnapshot
+from concur.protocols.raft import Raft
+from concur.serve.client import AsyncClient
+from concur.serve.storage import budget, capacity, eviction, versions
+from concur.serve.storage.disk import Damaged
+from concur.serve.storage.scrub import rewrite_journal
+from concur.serve.system.environment import env
+from concur.serve.system.memory import memory_in_use
+from tests.polling import async_until
+from tests.serve.backup.clusters import play
+from tests.serve.servers import nodes
+
+MIB = 1 << 20
+
+
+def test_a_gibibyte_admits_400_mib_of_4_kb_values():
+    machine, value = Redis(), bytes(4096)
+    commands = tuple([Set(b"key:%012d" % n, value) for n in range(400 * MIB // len(value))])
+    state, _ = machine.run_all(machine.initial(), commands, 1 << 30)
+    size = machine.footprint(state).memory + budget.overhead(machine, state)
+    assert size < budget.sliced(1024 * MIB, machine, can_evict=True).state
+    assert budget.forked(1024 * MIB).state == 176 * MIB
+
+
+@pytest.mark.parametrize("limit", [4 * MIB, 100 * MIB, 256 * MIB, 1 << 30, 1 << 36])
+@pytest.mark.parametrize("machine", [Redis(), Coordination()])
+@pytest.mark.parametrize("can_evict", [False, True])
+def test_slices_never_admit_less_than_a_fork(limit, machine, can_evict):
+    assert budget.forked(limit).state <= budget.sliced(limit, machine, can_evict).state < limit / 2
+
+
+@pytest.mark.parametrize(
+    ("machine", "write"),
+    [
+        (Redis(), lambda key, n: Set(key, os.urandom(8))),
+        (Redis(), lambda key, n: Set(key, os.urandom(600))),
+        (Redis(), lambda key, n: SetWith(key, os.urandom(8), at_ms=10**6 + 1000 * n)),
+        (Coordination(), lambda key, n: Put(key, os.urandom(8))),
+    ],
+)
+def test_the_counted_size_covers_the_objects_of_a_state(machine, write):
+    tracemalloc.start()
+    state = machine.initial()
+    for number in range(20_000):
+        state, _ = machine.apply(state, write(b"key:%012d" % number, number))
+    allocated, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    size = machine.footprint(state).memory + budget.overhead(machine, state)
+    history = 0 if isinstance(machine, Redis) else budget.HISTORY_BYTES * 20_000 // 200_000
+    assert allocated < size + history < 2 * allocated
+
+
+def evicted(log):
+    for index, entry in log.items():
+        log._evict(index, entry, Evicted(lambda entry=entry: entry))
+    return log
+
+
+def test_no_method_of_a_log_shows_evicted_entries():
+    plain, log = Log("abcde"), evicted(Log("abcde"))
+    assert {type(held) for held in log._buffer.entries} == {Evicted}
+    for change in (
+        lambda log: log.truncate(3).append("x"),
+        lambda log: log.compact(2, (1, "")),
+        lambda log: log.truncate(2),
+        lambda log: log,
+    ):
+        found, expected = change(log), change(plain)
+        assert (list(found), found.since(2), found[found.first_index]) == (
+            list(expected), expected.since(2), expected[expected.first_index],
+        )  # fmt: skip
+        assert found.chain() == expected.chain()
+        assert Log.delta(log, found) == Log.delta(plain, found) == Log.delta(plain, expected)
+        assert Log.delta(found, log) == Log.delta(expected, plain)
+        assert list(log.patch(Log.delta(plain, expected))) == list(expected)
+
+
+def count_evicted(log):
+    return [type(held) for held in log._buffer.entries].count(Evicted)
+
+
+def test_an_evicted_log_is_sent_to_followers_and_rewritten(tmp_path):
+    async def scenario():
+        async with (
+            nodes(tmp_path, machine="redis") as cluster,
+            await AsyncClient.connect(tmp_path / "cluster") as client,
+        ):
+            leader = await cluster.leader()
+            follower, server = min(cluster.servers.keys() - {leader}), cluster.servers[leader]
+            await cluster.crash(follower)
+            for number in range(10):
+                await client.propose(Set(b"%d" % number, bytes(300_000)))
+            await eviction.evict_logs(server.store, server.replica)
+            logs = server.replica.log, *server.store.logs()
+            assert list(map(count_evicted, logs)) == [10, 10]
+            await rewrite_journal(server)
+            entries = list(server.replica.log)
+            behind = await cluster.start(follower)
+            await async_until(lambda: list(behind.replica.log)[: len(entries)] == entries)
+            await cluster.crash(leader)
+            assert list((await cluster.start(leader)).replica.log)[: len(entries)] == entries
+
+    play(scenario)
+
+
+def test_a_damaged_entry_is_not_returned(tmp_path):
+    async def scenario():
+        async with nodes(tmp_path, replicas=1) as cluster:
+            file = eviction.EvictionFile(cluster.servers["r1"].store)
+            file.append(b"other bytes")
+            with pytest.raises(Damaged, match="temporary file is damaged"):
+                file.load(0, 11, 1)
+
+    play(scenario)
+
+
+def test_a_crowded_follower_evicts_its_log_before_it_takes_in_a_snapshot(tmp_path, monkeypatch):
+    seen, evict = [], eviction.evict_logs
+
+    async def note(store, replica):
+        await evict(store, replica)
+        seen.append((count_evicted(replica.log), replica.incoming.offset / replica.incoming.total))
+
+    monkeypatch.setattr(eviction, "evict_logs", note)
+    monkeypatch.setattr(eviction, "EARLY_BYTES", 1)
+    monkeypatch.setattr(budget, "usable", lambda limit: 0)
+
+    async def scenario():
+        raft = Raft(lag_max=0, chunk_bytes_max=10_000)
+        async with (
+            nodes(tmp_path, raft, machine="redis") as cluster,
+            await AsyncClient.connect(tmp_path / "cluster") as client,
+        ):
+            leader = await cluster.leader()
+            follower, server = min(cluster.servers.keys() - {leader}), cluster.servers[leader]
+            await client.propose(Set(b"old", bytes(1000)))
+            behind = cluster.servers[follower]
+            await async_until(lambda: behind.replica.committed == server.replica.committed)
+            await cluster.crash(follower)
+            await client.propose(Set(b"new", bytes(MIB)))
+            await client.propose(Set(b"last", b""))
+            server.host.receive(leader, leader, "", TakeSnapshot())
+            await async_until(lambda: server.replica.log.base.index)
+            behind = await cluster.start(follower)
+            await async_until(lambda: behind.host.counters["snapshot_installed"])
+            ((count, fetched),) = seen
+            assert count == 1
+            assert fetched < 0.5
+            assert len(behind.replica.machine_state.values) == 3
+
+    play(scenario)
+
+
+def test_the_room_is_what_would_fill_the_memory_at_the_observed_cost(monkeypatch):
+    old, now = versions.OldVersions(), {"used": 300, "s": 0}
+    monkeypatch.setattr(env, "memory_in_use", lambda _: now["used"])
+    monkeypatch.setattr(env, "monotonic", lambda: now["s"])
+
+    def room(s, used, written, is_stalled=False):
+        now.update(s=s, used=used)
+        old.measure(800, 0, written, is_stalled)  # of which 700 may be used
+        return old.room, old.is_exhausted
+
+    assert room(0, 300, 1000) == room(0, 500, 1020) == (None, False)
+    assert room(1, 600, 1030) == (10, False)
+    assert room(5, 600, 1030, is_stalled=True) == (2, False)
+    assert room(9, 600, 1030) == (1, False)
+    assert room(10, 700, 1040) == (0, False)
+    assert room(13, 700, 1040) == (0, True)
+
+
+def test_old_versions_of_a_follower_stop_the_writers_until_it_falls_behind(tmp_path, monkeypatch):
+    monkeypatch.setattr(capacity, "LARGE_BYTES", 0)
+    monkeypatch.setattr(env, "memory_in_use", lambda _: 1 << 60)
+    monkeypatch.setattr(versions, "PATIENCE_S", 3600)
+    monkeypatch.setattr("concur.serve.ops.shortage.BEHIND_S_MIN", 0)
+
+    async def scenario():
+        async with (
+            nodes(tmp_path, machine="redis") as cluster,
+            await AsyncClient.connect(tmp_path / "cluster") as client,
+        ):
+            leader = await cluster.leader()
+            follower = cluster.servers[min(cluster.servers.keys() - {leader})]
+            await client.propose(Set(b"k", b"1"))
+            with follower.store.versions.held():
+                await async_until(lambda: client.gate.room.log_left() == 0)
+                monkeypatch.setattr(versions, "PATIENCE_S", 0)
+                await async_until(lambda: follower.capacity.is_withdrawn)
+                await async_until(lambda: client.gate.room.is_ample)
+                await client.propose(Set(b"k", b"2"))
+            await async_until(lambda: not follower.capacity.is_withdrawn)
+            await async_until(lambda: follower.replica.machine_state.values.get(b"k") == b"2")
+
+    play(scenario)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems do not tell")
+def test_the_memory_in_use_follows_allocations():
+    before = memory_in_use(0)
+    values = [os.urandom(4096) for _ in range(10_000)]
+    assert memory_in_use(0) > before + 30 * MIB
+    del values[:-1]
+    assert memory_in_use(0) < before + 10 * MIB
