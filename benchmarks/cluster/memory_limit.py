@@ -35,7 +35,7 @@ from concur.machines.redis import Delete as DeleteKeys
 from concur.machines.redis import MSet
 from concur.serve.client import AsyncClient
 
-WRITERS, BATCH_BYTES, BATCH_KEYS_MAX = 4, 128 << 10, 128
+WRITERS, BATCH_BYTES = 4, 128 << 10
 KEY = b"key:%012d"
 WAIT_S_MAX = 600.0
 REWRITTEN_SHARE = 0.98
@@ -45,11 +45,12 @@ REWRITTEN_SHARE = 0.98
 class Shape(NamedTuple):
     is_redis: bool
     value_bytes: int
+    batch_keys_max: int = 128  # of a transaction
 
 
 SHAPES = {
     "large-values": Shape(True, 4096),
-    "small-keys": Shape(True, 64),
+    "small-keys": Shape(True, 64, 512),
     "coordination": Shape(False, 100),
     "coordination-large": Shape(False, 4096),
 }
@@ -86,7 +87,7 @@ class Trial:
 
     def __init__(self, system: ConcurSystem, shape: Shape) -> None:
         self.system, self.shape = system, shape
-        self.batch_keys = min(BATCH_BYTES // shape.value_bytes, BATCH_KEYS_MAX)
+        self.batch_keys = min(BATCH_BYTES // shape.value_bytes, shape.batch_keys_max)
         self.batches = self.written = self.failures = 0
         self.peak = 0.0
         self.peaks: list[float] = []  # of each node, in the current phase
@@ -96,9 +97,9 @@ class Trial:
         async with await AsyncClient.connect(self.system.folder) as self.client:
             with self.phase("fill"):
                 await self.fill()
-            with self.phase("rewrite twice"), self.turns():
+            with self.phase("rewrite"), self.turns():
                 async with self.rewriting():
-                    await self.await_batches(2 * self.batches)
+                    await self.await_batches(self.batches)
             with self.phase("back up during rewrites"), self.turns():
                 async with self.rewriting():
                     await asyncio.to_thread(self.back_up)
