@@ -22,6 +22,8 @@ from concur.machines.redis.quota import overhead_bytes
 
 BASE_BYTES = 64 << 20
 """The memory of an empty node."""
+SLICES_BYTES = 8 << 20
+"""The blocks of a snapshot that are on their way to the disk."""
 FORKED_LOG_BYTES, FORKED_COPIES = 256 << 20, 4
 """What a node that forks reserves at most for its log and buffers, and for each byte of state."""
 SPARE_SHARE = 12
@@ -57,7 +59,7 @@ def sliced(limit: int, machine: Machine[Any, Any], can_evict: bool) -> Budget:
 
 def usable(limit: int) -> int:
     """Return the memory for all copies of the state, and for the log."""
-    return limit - BASE_BYTES - limit // SPARE_SHARE
+    return limit - BASE_BYTES - SLICES_BYTES - limit // SPARE_SHARE
 
 
 def log_bytes(limit: int, state_bytes: int, can_evict: bool) -> int:

@@ -31,7 +31,7 @@ from concur.serve.system.environment import env
 
 _log = get_logger("concur.serve")
 
-POLL_S = 0.1
+POLL_S = 0.25
 EARLY_BYTES = 4 << 20
 """How much of a snapshot a replica that may lack room fetches before the node has checked."""
 BATCH_ENTRIES = 512
