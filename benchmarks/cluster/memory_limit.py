@@ -1,8 +1,8 @@
-"""Fill a real cluster until it refuses more data, and check that no node exceeds its memory limit.
+"""Fill a real cluster with all that it admits, and check that no node exceeds its memory limit.
 
 Each node is told its limit with `CONCUR_MEMORY_BYTES`, which nothing enforces. The full store is
-then rewritten at random, backed up and restarted. A follower is killed with a long log, and installs a
-snapshot beside that log and its old state, while the writes go on.
+then rewritten at random, backed up and restarted. A follower is killed with a long log, and
+installs a snapshot beside that log and its old state, while the writes go on.
 
 A node's memory is the peak resident size of its process, as the kernel records it, plus the peak
 proportional size of its children, which is sampled. Cached files are left out, since the kernel
@@ -13,13 +13,13 @@ import argparse
 import asyncio
 import os
 import random
+import re
 import subprocess
 import sys
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
-from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
@@ -27,19 +27,20 @@ from typing import Any, NamedTuple
 from benchmarks.cluster.harness.concur_etcd import ConcurEtcd
 from benchmarks.cluster.harness.concur_system import ConcurSystem
 from benchmarks.cluster.harness.processes import family, memory_mb, pss_mb, wait_for
+from benchmarks.cluster.harness.system import http_get
 from benchmarks.cluster.harness.systems import run_benchmark
 from benchmarks.common import Parser
 from concur.errors import CommandRefused, DefiniteError, IndefiniteError
-from concur.machines.coordination import Delete, Put, Txn
-from concur.machines.redis import Delete as DeleteKeys
+from concur.machines.coordination import Put, Txn
 from concur.machines.redis import MSet
 from concur.serve.client import AsyncClient
+from concur.serve.net.addresses import split_address
 
 WRITERS, BATCH_BYTES = 4, 128 << 10
 KEY = b"key:%012d"
 WAIT_S_MAX = 600.0
-REWRITTEN_SHARE = 0.98
-"""A full store refuses even a rewrite, so this share of what was admitted is kept."""
+FULL_SHARE, FIRST_BATCHES, SETTLE_S = 0.995, 100, 1.0
+GAUGES = re.compile(rb"^concur_data_(bytes|capacity_bytes)\S* (\S+)", re.MULTILINE)
 
 
 class Shape(NamedTuple):
@@ -116,40 +117,45 @@ class Trial:
         first = batch * self.batch_keys
         return [KEY % number for number in range(first, first + self.batch_keys)]
 
-    async def write(self, keys: list[bytes]) -> bool:
-        """Write one batch of keys. Return False if it is refused because the memory is full."""
+    async def write(self, keys: list[bytes]) -> None:
+        """Write one batch of keys, and repeat that until it succeeds."""
         value = os.urandom(self.shape.value_bytes)
-        pairs = tuple([each for key in keys for each in (key, value)])
-        puts = tuple([Put(key, value) for key in keys if not self.shape.is_redis])
+        command: Any = MSet(tuple([each for key in keys for each in (key, value)]))
+        if not self.shape.is_redis:
+            command = Txn(then=tuple([Put(key, value) for key in keys]))
         while True:
             try:
-                await self.client.propose(MSet(pairs) if self.shape.is_redis else Txn(then=puts))
-            except (CommandRefused, DefiniteError, IndefiniteError) as error:
-                if "the memory of" in str(error):
-                    return False
+                await self.client.propose(command)
+            except (CommandRefused, DefiniteError, IndefiniteError):
                 self.failures += 1
                 await asyncio.sleep(0.1)
             else:
                 self.written += 1
-                return True
+                return
+
+    def share_used(self) -> float:
+        """Return the share of its budget that the data takes on the fullest node."""
+        shares = []
+        for config in self.system.configs:
+            text = http_get(split_address(config.listen.admin, "admin")[1], "/metrics") or b""
+            if found := dict(GAUGES.findall(text)):
+                shares.append(float(found[b"bytes"]) / float(found[b"capacity_bytes"]))
+        return max(shares)
 
     async def fill(self) -> None:
-        """Add keys until they are refused, and then delete a few."""
-        numbers = count()
+        """Add keys in ever smaller rounds, since a full store refuses even a rewrite."""
 
-        async def add() -> None:
-            while await self.write(self.keys(next(numbers))):
-                pass
+        async def add(numbers: Iterator[int]) -> None:
+            for number in numbers:
+                await self.write(self.keys(number))
 
-        await asyncio.gather(*[add() for _ in range(WRITERS)])
-        self.batches = int(REWRITTEN_SHARE * self.written)
-        for batch in range(self.batches, next(numbers)):
-            keys = self.keys(batch)
-            await self.client.propose(
-                DeleteKeys(tuple(keys))
-                if self.shape.is_redis
-                else Txn(then=tuple(map(Delete, keys)))
-            )
+        more = FIRST_BATCHES
+        while more:
+            numbers = iter(range(self.batches, self.batches + more))
+            await asyncio.gather(*[add(numbers) for _ in range(WRITERS)])
+            self.batches += more
+            await asyncio.sleep(SETTLE_S)
+            more = max(int(self.batches * (FULL_SHARE / self.share_used() - 1) * 0.7), 0)
         keys_kept, size = self.batches * self.batch_keys, self.shape.value_bytes
         print(f"holds {keys_kept:,} keys, with {keys_kept * size / 2**20:.0f} MiB of values")
 
@@ -158,9 +164,7 @@ class Trial:
         async def rewrite() -> None:
             while True:
                 chosen = random.sample(range(self.batches * self.batch_keys), self.batch_keys)
-                if not await self.write([KEY % number for number in chosen]):
-                    self.failures += 1
-                    await asyncio.sleep(0.1)
+                await self.write([KEY % number for number in chosen])
 
         writers = [asyncio.create_task(rewrite()) for _ in range(WRITERS)]
         try:

@@ -208,9 +208,10 @@ def test_old_versions_of_a_follower_stop_the_writers_until_it_falls_behind(tmp_p
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems do not tell")
-def test_the_memory_in_use_follows_allocations():
+@pytest.mark.parametrize("size", [200, 4096])  # for Python's allocator, and for the C library's
+def test_the_memory_in_use_follows_allocations(size):
     before = memory_in_use(0)
-    values = [os.urandom(4096) for _ in range(10_000)]
+    values = [os.urandom(size) for _ in range(40 * MIB // size)]
     assert memory_in_use(0) > before + 30 * MIB
-    del values[:-1]
+    values = values[::50]  # the allocator cannot give the pages back
     assert memory_in_use(0) < before + 10 * MIB

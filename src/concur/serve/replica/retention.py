@@ -33,7 +33,8 @@ SAMPLES = 60
 """Samples, and so at most compactions, in the time for which the history is kept."""
 EARLY = 8
 """The limits are raised when the history reaches this fraction of them, ahead of any burst."""
-REVISION_MEMORY_BYTES = 300
+EVENT_MEMORY_BYTES = 300
+SAMPLED_CHUNKS = 16
 WARN_S = 60.0
 """How long a warning outlasts its cause, unless the limits change."""
 
@@ -43,6 +44,14 @@ def may_retain(server: Core) -> bool:
     upgrades = server.upgrades
     own = upgrades.known.releases[server.config.node]
     return upgrades.level >= QUOTAS and (upgrades.used >= QUOTAS or not own.since_ms)
+
+
+def _count_events(past: history.History) -> int:
+    """Estimate the events in the closed chunks from a sample of them."""
+    chunks = past.chunks[:: max(len(past.chunks) // SAMPLED_CHUNKS, 1)]
+    revisions = [each for chunk in chunks for each in chunk.revisions]
+    events = sum([len(e.parts if isinstance(e, history.Large) else e) for e in revisions])
+    return events * len(past.chunks) // max(len(chunks), 1)
 
 
 class Sample(NamedTuple):
@@ -121,7 +130,7 @@ class Retention(Service):
     def _first_affordable(self, past: history.History) -> int:
         """Return the revision from which on the history fits in memory, or 0 if all of it does."""
         revisions, size = past.extent
-        memory = size // 2 + REVISION_MEMORY_BYTES * revisions  # a value counts in two events
+        memory = size // 2 + EVENT_MEMORY_BYTES * _count_events(past)  # a value is in two events
         if memory <= (free := max(self._free(), 0)):
             return 0
         share = 0.9 * free / memory

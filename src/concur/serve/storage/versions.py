@@ -12,6 +12,8 @@ from concur.serve.system.environment import env
 
 MARGIN_SHARE = 8
 """The share of the memory that is kept for fragmentation, and for the writes between two polls."""
+REST_FACTOR = 20
+"""Measuring a large heap takes long, and is followed by a rest of this many times as long."""
 PATIENCE_S = 3.0
 """How long the writers wait for a node whose memory is used up, or whose save does not advance."""
 
@@ -32,6 +34,7 @@ class OldVersions:
 
     def __init__(self) -> None:
         self.holders = 0
+        self._rest_until_s = 0.0
         self.reset()
 
     def reset(self) -> None:
@@ -57,7 +60,10 @@ class OldVersions:
         leaves in the heap are of no use to it. `written` counts the bytes of commands.
         `is_stalled` says that a save has not advanced.
         """
-        now_s, used = env.monotonic(), env.memory_in_use(limit // 2) + reserved
+        if (now_s := env.monotonic()) < self._rest_until_s:
+            return
+        used = env.memory_in_use(limit // 2) + reserved
+        self._rest_until_s = now_s + REST_FACTOR * (env.monotonic() - now_s)
         self._first = since_s, used_before, written_before = self._first or (now_s, used, written)
         free, grown = limit - limit // MARGIN_SHARE - used, used - used_before
         if free <= 0:

@@ -1,14 +1,13 @@
 """Find out how much memory this process uses, and how much it may use."""
 
-import ctypes
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
-from functools import cache
 from pathlib import Path
 
 from concur.errors import BadInput
+from concur.serve.system.allocators import reusable_bytes
 
 with suppress(ImportError):  # the simulator imports this module, also on Windows
     import resource
@@ -26,29 +25,15 @@ def memory_use() -> tuple[int, int]:
     return resident * resource.getpagesize(), (total - data) * resource.getpagesize()
 
 
-class _MallocInfo(ctypes.Structure):
-    """glibc's `struct mallinfo2`, in which `free` is `fordblks`."""
-
-    _fields_ = (("_", ctypes.c_size_t * 8), ("free", ctypes.c_size_t), ("top", ctypes.c_size_t))
-
-
-@cache
-def _mallinfo() -> Callable[[], _MallocInfo] | None:
-    function = getattr(ctypes.CDLL(None), "mallinfo2", None)
-    if function is not None:
-        function.restype = _MallocInfo
-    return function
-
-
 def memory_in_use(exact_from: int) -> int:
-    """Return the resident bytes, less those that the allocator would reuse; 0 if unknown.
+    """Return the resident bytes, less those that the allocators would reuse; 0 if unknown.
 
     Counting those takes milliseconds, so it is skipped below `exact_from` resident bytes.
     """
     if sys.platform != "linux":
         return 0
-    resident, info = memory_use()[0], _mallinfo()
-    return resident if info is None or resident < exact_from else resident - info().free
+    resident = memory_use()[0]
+    return resident if resident < exact_from else resident - reusable_bytes()
 
 
 def memory_limit(root: Path = Path("/")) -> tuple[int, str]:
