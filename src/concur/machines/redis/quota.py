@@ -8,8 +8,9 @@ keys would no longer commute, and replicas of a protocol that reorders them woul
 from msgspec.structs import replace
 
 from concur.machines.redis import commands as cmd
-from concur.machines.redis.key_table import EXPIRY_BYTES, KEY_BYTES, size_of
+from concur.machines.redis.key_table import KEY_BYTES, size_of
 from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, value_at
+from concur.machines.redis.pages import EXPIRY_BYTES
 
 EMPTY_BYTES = 64
 """The size of an empty store. As in Redis, a quota of one byte admits nothing."""
