@@ -27,8 +27,9 @@ MIB = 1 << 20
 
 def test_a_gibibyte_admits_400_mib_of_4_kb_values():
     machine, value = Redis(), bytes(4096)
-    commands = tuple([Set(b"key:%012d" % n, value) for n in range(400 * MIB // len(value))])
-    state, _ = machine.run_all(machine.initial(), commands, 1 << 30)
+    state = machine.initial()
+    for number in range(400 * MIB // len(value)):
+        state, _ = machine.apply(state, Set(b"key:%012d" % number, value))
     size = machine.footprint(state).memory + budget.overhead(machine, state)
     assert size < budget.sliced(1024 * MIB, machine, can_evict=True).state
     assert budget.forked(1024 * MIB).state == 176 * MIB

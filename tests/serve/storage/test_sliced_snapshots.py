@@ -12,7 +12,7 @@ import pytest
 from concur._internal import steps
 from concur.effects import Snapshot
 from concur.features import LATEST
-from concur.machines import Redis, coordination, redis
+from concur.machines import Batch, Redis, coordination, redis
 from concur.machines.coordination import Coordination
 from concur.parts import transfer
 from concur.parts.transfer import TakeSnapshot
@@ -82,7 +82,7 @@ def test_writes_between_the_slices_do_not_reach_the_file(saver, machine, write):
     saver.save(job_for(machine, state))
     for number, _ in enumerate(turns(saver)):
         batch = tuple([write(3 * (20 * number + n), b"new") for n in range(20)])
-        state, _ = machine.run_all(state, batch, 1 << 20)
+        state, _ = Batch(machine).apply(state, batch)
     assert number > 20
     assert all(snapshots.verify_steps(saver.disk, "name"))
     expected = transfer.encode_snapshot(snapshot, machine)
