@@ -12,6 +12,7 @@ after its duration if the owner has died. Claims affect only fairness, never a s
 """
 
 import zlib
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import sha256
 from itertools import chain, islice
@@ -21,7 +22,14 @@ from msgspec.structs import replace
 
 from concur._internal.steps import Steps, pages, sized_batches
 from concur.errors import BadInput
-from concur.machines.base import LongRunning, Machine, MachineError, Refused, run_steps
+from concur.machines.base import (
+    CACHED_BYTES_MAX,
+    LongRunning,
+    Machine,
+    MachineError,
+    Refused,
+    run_steps,
+)
 from concur.machines.redis import commands as cmd
 from concur.machines.redis import keyspace
 from concur.machines.redis.collections import length_at
@@ -68,6 +76,8 @@ VARIABLE = _LEVEL_2_RANGES | SEARCHES | {
     cmd.ScanMembers, cmd.SetMembers, cmd.SetPick, cmd.SetPop, cmd.SortedRange, cmd.SortedPop,
     cmd.SortedRemoveRange, cmd.StreamRange, cmd.StreamRead,
 }  # fmt: skip
+_METERED = CONTAINERS | VARIABLE | HIDDEN | {cmd.Scan, cmd.KeysLike}  # by more than their keys
+_TOGETHER_MIN = 4  # fewer attempts gain too little to risk running them twice
 _COSTLY = cmd.ELEMENTS_MAX // 4  # the charge for the longest search, and for running into a limit
 _SEARCHED_PER_ELEMENT = 64  # searching so many elements takes about as long as reading one
 _Redis = Machine[Keyspace, Any]
@@ -202,11 +212,7 @@ class Budget:
             or (kind is cmd.HashItems and is_scan(database(state, number), command))
         ) and command.match != b"*":  # its result does not show what it has examined
             self._walk(command, length_at(database(state, number), command.key))
-        if self._walks > scale * WALKS_MAX and not use_exemption():
-            raise Refused(f"more than {WALKS_MAX} KEYS or SCAN in a transaction")
-        elements = getattr(command, "items", ()) or getattr(command, "fields", ())
-        self._keys += len(elements or keys_of(command)) or 1
-        self._check_keys()
+        self._add_keys(_count_keys(command))
         before = state
         state, result = yield from run_steps(self._machine, state, body)
         if kind in HIDDEN:
@@ -215,17 +221,22 @@ class Budget:
                 raise Refused(f"more than {LONG_KEYS_MAX} elements of work in a transaction")
         self._add_result(result)
         if kind in VARIABLE:
-            self._charge_found(database(state, number), command, self._machine.decode_result(result))
+            self._add_found(database(state, number), command, self._machine.decode_result(result))
             self._check_keys()
         self._check_elements()
         return state, result
 
     def charge(self, keys: int, result: bytes) -> None:
         """Count a command that has been run elsewhere, and whose only work is its `keys`."""
-        self._keys += keys
-        self._check_keys()
+        self._add_keys(keys)
         self._add_result(result)
         self._check_elements()
+
+    def _add_keys(self, count: int) -> None:
+        if self._walks > self._scale * WALKS_MAX and not use_exemption():
+            raise Refused(f"more than {WALKS_MAX} KEYS or SCAN in a transaction")
+        self._keys += count
+        self._check_keys()
 
     def _add_result(self, result: bytes) -> None:
         self._bytes += len(result)
@@ -247,7 +258,7 @@ class Budget:
         if self._keys > self._scale * self._keys_max and not use_exemption():
             raise Refused(f"more than {self._keys_max} keys in a transaction")
 
-    def _charge_found(self, space: Keyspace, command: Any, found: Any) -> None:
+    def _add_found(self, space: Keyspace, command: Any, found: Any) -> None:
         """Count the work that shows only in the result. That of level 2 must not change."""
         kind = type(command)
         count = len(found) if type(found) is tuple else found if type(found) is int else 0
@@ -270,6 +281,11 @@ class Budget:
         self._elements += count
 
 
+def _count_keys(command: Any) -> int:
+    elements = getattr(command, "items", ()) or getattr(command, "fields", ())
+    return len(elements or keys_of(command)) or 1
+
+
 def transact(machine: _Redis, state: Keyspace, c: Any) -> Steps[Applied]:
     """Apply one of `CONTAINERS` other than `Unlimited`."""
     if is_long := isinstance(c, LongRunning):
@@ -277,36 +293,92 @@ def transact(machine: _Redis, state: Keyspace, c: Any) -> Steps[Applied]:
     if isinstance(c, cmd.Commit):
         steps = _commit(machine, state, c, Budget(machine, 2))
     else:
-        steps = run_calls(machine, state, _calls(c), Budget(machine))
+        steps = run_calls(machine, state, _pages_of(c), Budget(machine))
     return Exemption().run(steps) if is_long else steps
 
 
-def _calls(c: Any) -> Iterable[Call]:
+def _pages_of(c: Any) -> Iterable[Sequence[Call]]:
     if type(c) is cmd.Exec:
-        return ((body, b"") for body in c.bodies)
-    return chain.from_iterable(_unpack(c.pages)) if type(c) is cmd.LongExec else c.calls
+        return pages([(body, b"") for body in c.bodies])
+    return _unpacked_pages(c.pages) if type(c) is cmd.LongExec else pages(c.calls)
+
+
+def _unpacked_pages(packed: Iterable[bytes]) -> Iterator[Sequence[Call]]:
+    return chain.from_iterable(map(pages, _unpack(packed)))
 
 
 def run_calls(
-    machine: _Redis, state: Keyspace, calls: Iterable[Call], budget: Budget, delay_ms: int = 0
-) -> Steps[tuple[Keyspace, tuple[bytes, ...] | None]]:
-    """Run `calls`, and return the results of those that expect none.
+    machine: _Redis, state: Keyspace, calls: Iterable[Sequence[Call]], budget: Budget,
+    delay_ms: int = 0,
+) -> Steps[tuple[Keyspace, tuple[bytes, ...] | None]]:  # fmt: skip
+    """Run the `pages` of `calls`, and return the results of the calls that expect none.
 
     If a result is not the expected one, return the unchanged state and None. `delay_ms` is the
     time since the expected results were computed.
     """
     after, results = state, []
-    for body, expected in calls:
-        after, result = yield from budget.run(after, body)
-        if not expected:
-            results.append(result)
-        elif digest(result) != expected:
-            if type(member(machine, body)[1]) is not cmd.ExpireTime:
-                return state, None
-            at_ms = machine.decode_result(result)
-            if at_ms < 0 or expected not in (MOVABLE + result, MOVABLE + encode(at_ms - delay_ms)):
+    for page in calls:
+        commands, key_counts = zip(*[_plain(machine, body) for body, _ in page], strict=True)
+        ahead: deque[bytes] = deque()  # results of the calls that `after` already includes
+        for at, (body, expected) in enumerate(page):
+            if not ahead and commands[at] is not None:
+                yield
+                after, run = machine._apply_run(after, commands, at, _PAGE_BYTES)
+                ahead.extend(run)
+            if ahead:
+                budget.charge(key_counts[at], result := ahead.popleft())
+            else:
+                after, result = yield from budget.run(after, body)
+            if not expected:
+                results.append(result)
+            elif digest(result) != expected and not _has_moved(
+                machine, body, result, expected, delay_ms
+            ):
                 return state, None
     return after, tuple(results)
+
+
+def _plain(machine: _Redis, body: bytes) -> tuple[Any, int]:
+    """Return a short command and its keys, if those are all that a budget counts, or else None."""
+    if len(body) > CACHED_BYTES_MAX:
+        return None, 0
+    try:
+        outer = machine.recall(body)
+        command = unwrap(machine, outer)[1]
+    except BadInput:
+        return None, 0
+    return (None, 0) if type(command) in _METERED else (outer, _count_keys(command))
+
+
+def _has_moved(machine: _Redis, body: bytes, result: bytes, expected: bytes, delay_ms: int) -> bool:
+    """Return whether `result` is the expiry time that is `expected` as a `MOVABLE` one."""
+    if type(member(machine, body)[1]) is not cmd.ExpireTime:
+        return False
+    at_ms = machine.decode_result(result)
+    return at_ms >= 0 and expected in (MOVABLE + result, MOVABLE + encode(at_ms - delay_ms))
+
+
+def _commit_together(
+    machine: _Redis, state: Keyspace, c: cmd.Commit, delay_ms: int
+) -> Steps[tuple[Keyspace, list[Any]] | None]:
+    """Return the state and the outcomes if all attempts succeed, at less cost than one by one."""
+    if type(c) is not cmd.Commit or len(c.attempts) < _TOGETHER_MIN:
+        return None
+    if any(guards for guards, _ in c.attempts):
+        return None
+    together = pages([call for _, calls in c.attempts for call in calls])
+    try:
+        state, results = yield from run_calls(
+            machine, state, together, Budget(machine, 2), delay_ms
+        )
+    except Refused:
+        return None
+    if results is None:
+        return None
+    left = iter(results)
+    return state, [
+        tuple([next(left) for _, expected in calls if not expected]) for _, calls in c.attempts
+    ]
 
 
 def _commit(machine: _Redis, state: Keyspace, c: cmd.Commit, budget: Budget) -> Steps[Applied]:
@@ -317,19 +389,20 @@ def _commit(machine: _Redis, state: Keyspace, c: cmd.Commit, budget: Budget) -> 
     place = next((at for at, one in enumerate(claims) if one.owner == c.owner), len(claims))
     taken = {key for one in claims[:place] for key in one.keys}
     wanted: dict[tuple[int, bytes], bool] = {}  # the keys of failed attempts: whether it ran
-    outcomes: list[Any] = []
+    together = None if taken else (yield from _commit_together(machine, state, c, delay_ms))
+    state, outcomes = together or (state, [])
     paged: Any = _unpack if type(c) is cmd.LongCommit else pages
-    for guards, calls in c.attempts:
+    for guards, calls in () if together else c.attempts:
         results, blocked = None, False
         for page in paged(calls) if taken else ():
             blocked = blocked or _writes_to(machine, page, taken)
             yield
         try:
-            if (yield from run_calls(machine, state, guards, budget))[1] is None:
+            if (yield from run_calls(machine, state, pages(guards), budget))[1] is None:
                 outcomes.append(None)
                 continue
             if not blocked:
-                each = chain.from_iterable(paged(calls))
+                each = chain.from_iterable(map(pages, paged(calls)))
                 state, results = yield from run_calls(machine, state, each, budget, delay_ms)
         except Refused:
             pass  # the budget is spent; a later commit has its own

@@ -12,7 +12,7 @@ from functools import lru_cache, partial
 from itertools import compress
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from concur._internal.steps import Steps
+from concur._internal.steps import Steps, pages
 from concur.machines import Redis, Refused
 from concur.machines.base import Full
 from concur.machines.redis import commands as m
@@ -152,7 +152,7 @@ class Attempt:
         try:
             state = transactions.refresh(self.before, fresh)
             steps = transactions.run_calls(
-                _MACHINE, state, self.calls, Budget(_MACHINE, 2, m.LONG_KEYS_MAX)
+                _MACHINE, state, pages(self.calls), Budget(_MACHINE, 2, m.LONG_KEYS_MAX)
             )
             return (await self._finish(steps))[1] is None
         except Refused:
