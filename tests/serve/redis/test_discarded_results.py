@@ -36,6 +36,12 @@ def evaluate(rig: Rig, code: str) -> bytes:
         "n = coroutine.wrap(redis.call)('incr', 'n')",
         "local f = coroutine.wrap(function()\nn = redis.call('incr', 'n')\nend)\nf()",
         "n = tonumber((string.gsub('incr n', '(%a+) (%a+)', redis.call)))",
+        "local function f() local x = redis.call('incr', 'n') return x end\nn = f()",
+        "local function f() n = 1 return redis.call('incr', 'n') end\nn = select(2, pcall(f))",
+        "n = coroutine.wrap(function() return redis.call('incr', 'n') end)()",
+        "do return (function() local x = redis.call('incr', 'n') return x + 0 end)() end",
+        "do return select(2, xpcall(function() return redis.call('incr', 'n') end, error)) + 0 end",
+        "do local x, y = 7, redis.call('incr', 'other') return x end",
         "n = redis.call(\n'incr',\n'n')",
         "local t = {" + "true, 1.5, nil, " * 9000 + "} n = redis.call('incr', 'n')",
     ],
@@ -46,16 +52,22 @@ def test_a_script_gets_every_result_that_it_uses(use: str) -> None:
     assert evaluate(rig, f"local n\nredis.call('set', 'n', 6)\n{use}\nreturn n") == b":7\r\n"
 
 
-def test_statements_need_no_round_trip(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("end", "trips"),
+    [("return %s", 1), ("return (%s)", 1), ("local n = %s return n", 1), ("return %s .. ''", 2)],
+)
+def test_only_a_result_that_is_looked_at_needs_a_round_trip(
+    end: str, trips: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def ask(child: lua.Child, *arguments: Any) -> Any:
         asked.append(arguments)
         return original(child, *arguments)
 
     asked, original = list[Any](), lua.Child.ask
     monkeypatch.setattr(lua.Child, "ask", ask)
-    code = "for i = 1, 20 do redis.call('incrby', 'n', i) end return (redis.call('get', 'n'))"
+    code = "for i = 1, 20 do redis.call('incrby', 'n', i) end " + end % "redis.call('get', 'n')"
     assert evaluate(Rig(), code) == b"$3\r\n210\r\n"
-    assert len(asked) == 2
+    assert len(asked) == trips
 
 
 @pytest.mark.parametrize(

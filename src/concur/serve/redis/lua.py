@@ -10,6 +10,7 @@ parent therefore waits for it directly, and gives the loop a turn only about eve
 
 import asyncio
 import os
+import re
 import select
 import signal
 import subprocess
@@ -37,6 +38,9 @@ RENEWED_S_MAX = 900.0
 
 TURN_S = 0.001
 """For how long scripts run before the event loop gets a turn, and the longest wait outside it."""
+
+_UNCHANGED = re.compile(rb"\+|\$\d|:-?\d{1,15}\r")
+"""The start of a reply that stays the same when it is converted to Lua and back."""
 
 Arguments = list[bytes]
 Answer = Callable[[list[Arguments], Arguments | None], Awaitable[tuple[bytes | None, bool]]]
@@ -149,14 +153,14 @@ class Interpreter:
     ) -> tuple[bool, bytes]:
         """Run `code`, and return whether it compiled and the reply for the client.
 
-        With `may_defer`, the script does not wait for calls whose results it discards. Raises
-        DeferredCallFailed if one of those fails, and ScriptAborted if the script exceeds a limit or
-        cannot be run. An exception that `answer` raises stops the script too.
+        With `may_defer`, the script does not wait for calls whose results it discards or returns.
+        Raises DeferredCallFailed if one of those fails, and ScriptAborted if the script exceeds a
+        limit or cannot be run. An exception that `answer` raises stops the script too.
         """
         request = script.sha, code, script.load, script.keys, script.arguments, protocol, may_defer
         self.running, self.killed, kind = True, False, "aborted"
         try:
-            kind, value, has_failed = await self._converse(request, answer)
+            kind, value, has_failed = await self._converse(request, protocol, answer)
         finally:
             self.running = False
             if self.killed or kind == "aborted":
@@ -185,7 +189,7 @@ class Interpreter:
         child, self._child = self._child, None
         return None if child is None else child.stop()
 
-    async def _converse(self, message: Any, answer: Answer) -> tuple[str, Any, bool]:
+    async def _converse(self, message: Any, protocol: int, answer: Answer) -> tuple[str, Any, bool]:
         """Return the kind and value of the last message, and whether a deferred call has failed."""
         child, has_failed = self._start(), False
         wall_s, began_s = self._limits.script_cpu_s + STUCK_S, env.monotonic()
@@ -193,15 +197,21 @@ class Interpreter:
         try:
             while True:
                 kind, deferred, value = await child.ask(message, until_s)
-                if kind != "call" and not deferred:
+                is_call = kind in ("call", "return")
+                if not (is_call or deferred):
                     return kind, value, has_failed
-                reply, renews = await answer(deferred, value if kind == "call" else None)
+                reply, renews = await answer(deferred, value if is_call else None)
                 has_failed = reply is None
-                if kind != "call":
+                if kind == "call":
+                    if renews := renews and env.monotonic() < min(until_s, began_s + RENEWED_S_MAX):
+                        until_s = env.monotonic() + wall_s
+                    message = False if has_failed else reply, renews
+                elif reply is None or not is_call:
                     return kind, value, has_failed
-                if renews := renews and env.monotonic() < min(until_s, began_s + RENEWED_S_MAX):
-                    until_s = env.monotonic() + wall_s
-                message = False if has_failed else reply, renews
+                elif reply.startswith(b"-") or _UNCHANGED.match(reply):
+                    return "done", reply, reply.startswith(b"-")
+                else:
+                    message = reply, protocol
         except TimeoutError:
             why = f"the interpreter did not respond or finish in {wall_s:g} s"
         except ConnectionError:

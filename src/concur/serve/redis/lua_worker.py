@@ -7,6 +7,8 @@ child is (kind, deferred, value):
 * ("call", _, arguments) is answered by a RESP2 reply, and whether the limits on instructions and
   time start again. The reply is False if a deferred call has failed.
 * ("done", _, reply) ends the script, and so does ("invalid", _, reply) if it does not compile.
+* ("return", _, arguments) ends a script that returns the result of this call. Unless the client
+  gets that RESP2 reply as it is, the parent sends it and the protocol in place of a script.
 * ("aborted", _, reason) precedes the child's exit.
 
 `deferred` has the arguments of the calls since the last message, whose results the script discards.
@@ -45,7 +47,7 @@ CACHED_MAX, CACHED_BYTES_MAX = 128, 256 << 10
 DEFERRED_MAX, DEFERRED_BYTES_MAX = 64, 32 << 10
 """The number of calls that are deferred in a row, and the bytes of their arguments."""
 
-OP_CALL, OP_TFORLOOP, ANY_COUNT = 28, 33, -1
+OP_CALL, OP_RETURN, OP_TFORLOOP, ANY_COUNT = 28, 30, 33, -1
 
 Site = tuple[int, int]
 """The line of a function call, and its number of arguments or `ANY_COUNT`."""
@@ -70,11 +72,14 @@ class Bytecode(io.BytesIO):
     """A reader of what `string.dump` returns in Lua 5.1 (see its `ldump.c`)."""
 
     def using_sites(self) -> set[Site]:
-        """Return the sites of all function calls that are not statements, and so use a result."""
-        self.seek(12)  # the header
-        return set(self._function())
+        """Return the sites of all function calls whose results the script may look at.
 
-    def _function(self) -> Iterator[Site]:
+        That leaves out statements, and calls whose result the main function returns at once.
+        """
+        self.seek(12)  # the header
+        return set(self._function(is_main=True))
+
+    def _function(self, is_main: bool = False) -> Iterator[Site]:
         self._skip_string()  # the source's name
         self._numbers("i", 3)  # the first and last line, and four counts of one byte each
         code = self._numbers("I", self._count())
@@ -85,12 +90,14 @@ class Bytecode(io.BytesIO):
                 self.read({0: 0, 1: 1, 3: 8}[kind])
         for _ in range(self._count()):
             yield from self._function()
-        for instruction, line in zip(code, self._numbers("i", self._count()), strict=True):
-            operation = instruction & 0x3F
-            if operation == OP_CALL and instruction >> 14 & 0x1FF != 1:  # C is the results + 1
-                yield line, (instruction >> 23) - 1  # B is the arguments + 1
-            elif operation == OP_TFORLOOP:
+        for at, line in enumerate(self._numbers("i", self._count())):
+            operation, register, b, c = _fields(code[at])  # B and C count arguments and results + 1
+            if operation == OP_TFORLOOP:
                 yield line, ANY_COUNT
+            elif operation == OP_CALL and c != 1:
+                is_returned = c == 2 and _fields(code[at + 1])[:3] == (OP_RETURN, register, 2)
+                if not (is_main and is_returned):
+                    yield line, b - 1
         for _ in range(self._count()):  # local variables, with their ranges
             self._skip_string()
             self._numbers("i", 2)
@@ -107,6 +114,11 @@ class Bytecode(io.BytesIO):
         self.read(self._numbers("N", 1)[0])
 
 
+def _fields(instruction: int) -> tuple[int, int, int, int]:
+    """Return the operation of an instruction, and its operands A, B and C."""
+    return instruction & 0x3F, instruction >> 6 & 0xFF, instruction >> 23, instruction >> 14 & 0x1FF
+
+
 class Session:
     """The compiled scripts, and the calls of the one that is running."""
 
@@ -121,7 +133,6 @@ class Session:
     def begin(self, may_defer: bool) -> None:
         """Start the next script."""
         self._may_defer, self._is_abandoned = may_defer, False
-        signal.setitimer(signal.ITIMER_PROF, self._cpu_s)  # the signal ends the process
 
     def recall(self, sha: bytes) -> bytes | None:
         """Return the bytecode of the script that is about to run, if it is kept."""
@@ -136,15 +147,15 @@ class Session:
         if len(self._compiled) > CACHED_MAX:
             del self._compiled[next(iter(self._compiled))]
 
-    def call(self, line: int | None, *arguments: bytes) -> tuple[bytes | bool | None, bool]:
-        """Return the parent's answer to a call at `line`, or no reply if the call is deferred."""
+    def call(self, line: int | None, *arguments: bytes) -> tuple[bytes | bool, bool]:
+        """Return the parent's answer to a call at `line`, or True if the call is deferred."""
         if self._is_abandoned:
             return False, False
-        if line is not None and self._is_statement(line, len(arguments)):
+        if line is not None and self._is_unseen(line, len(arguments)):
             self._deferred_bytes += sum(map(len, arguments))
             if len(self._deferred) < DEFERRED_MAX and self._deferred_bytes < DEFERRED_BYTES_MAX:
                 self._deferred.append(arguments)
-                return None, False
+                return True, False
         self.send("call", arguments)
         reply, renews = receive()
         if renews:
@@ -154,6 +165,8 @@ class Session:
 
     def send(self, kind: str, value: Any) -> None:
         """Send a message, with the deferred calls."""
+        if kind == "return":
+            value = self._deferred.pop()
         send(kind, self._deferred, value)
         self._deferred, self._deferred_bytes = [], 0
 
@@ -163,8 +176,8 @@ class Session:
             self.send("aborted", reason)
         os._exit(0)
 
-    def _is_statement(self, line: int, count: int) -> bool:
-        """Return whether a call discards its results, as no other call looks like it.
+    def _is_unseen(self, line: int, count: int) -> bool:
+        """Return whether the script cannot see the result of a call, as no using site matches it.
 
         A metamethod has no site, but gets a table as an argument, which `sandbox.lua` rejects.
         """
@@ -248,7 +261,7 @@ def serve(instructions_max: int, bytes_max: int, cpu_s: float) -> None:
         except (ValueError, RecursionError) as error:
             return False, str(error).encode()
 
-    run = lua.execute(
+    run, relay = lua.execute(
         Path(__file__).with_name("sandbox.lua").read_bytes(), session.call, convert,
         lambda text: hashlib.sha1(text, usedforsecurity=False).hexdigest().encode(),
         lambda: session.abort(f"it ran more than {instructions_max:,} instructions"),
@@ -256,16 +269,23 @@ def serve(instructions_max: int, bytes_max: int, cpu_s: float) -> None:
         int.from_bytes(os.urandom(3)), Path(__file__).with_name("libraries.lua").read_bytes(),
         read_number, write_float, operator.and_, session.recall, session.remember,
     )  # fmt: skip
-    while True:
-        sha, code, load, keys, arguments, protocol, may_defer = receive()
+
+    def handle(request: list[Any]) -> Any:
+        if len(request) == 2:
+            return relay(request[0], request[1] == 1)
+        sha, code, load, keys, arguments, protocol, may_defer = request
         session.begin(may_defer)
+        return run(sha, code, load, lua.table_from(keys), lua.table_from(arguments), protocol == 1)
+
+    while True:
+        request = receive()
+        signal.setitimer(signal.ITIMER_PROF, cpu_s)  # the signal ends the process
         try:
-            tables = lua.table_from(keys), lua.table_from(arguments)
-            compiled, reply = run(sha, code, load, *tables, protocol == 1)
+            kind, reply = handle(request)
         except MemoryError:
             session.abort(no_memory)
         signal.setitimer(signal.ITIMER_PROF, 0)
-        session.send("done" if compiled else "invalid", reply)
+        session.send(kind.decode(), reply)
 
 
 def main() -> None:

@@ -1,4 +1,4 @@
--- The environment of Redis scripts. It is loaded by lua_worker.py, and returns the function `run`.
+-- The environment of Redis scripts. It is loaded by lua_worker.py, and returns `run` and `relay`.
 --
 -- A script sees only fresh copies of what `library` lists, so it cannot affect the next one. Nothing
 -- there loads code, or reaches an environment, an upvalue or a Python object.
@@ -13,7 +13,10 @@ local SOURCE = "@user_script"
 local null = newproxy() -- cjson.null
 local format, sub, find, concat = string.format, string.sub, string.find, table.concat
 local dump = string.dump
+local PENDING = {} -- stands for the result of a deferred call, which the script returns at once
+local TAIL = -1 -- stands for the line of a tail call from a script's main function
 local left = 0
+local run
 
 math.randomseed(seed)
 string.dump = nil
@@ -130,8 +133,15 @@ end
 
 -- The library -------------------------------------------------------------------------------------
 
--- `source_line` is that of the call in the script, or nil. `call` returns no reply if it has deferred
--- the command.
+-- Return the line at which the script has called the caller of this function, if that is known.
+local function calling_line()
+  local frame = debug.getinfo(3, "Sl")
+  if frame and frame.source == SOURCE then return frame.currentline end
+  local runner = frame and frame.what == "tail" and debug.getinfo(5, "f") -- beyond its xpcall
+  return runner and runner.func == run and TAIL or nil
+end
+
+-- `call` returns true in place of a reply if it has deferred the command.
 local function command(source_line, ...)
   local arguments, total = { ... }, select("#", ...)
   if total == 0 then return { err = "ERR Please specify at least one argument for this redis lib call" } end
@@ -146,7 +156,7 @@ local function command(source_line, ...)
   local reply, renews = call(source_line, unpack(arguments))
   if renews then left = instructions_max end
   if reply == false then error("the script is being run again") end
-  return reply and (parse(reply, 1))
+  return reply == true and PENDING or (parse(reply, 1))
 end
 
 local library = {
@@ -171,8 +181,7 @@ local library = {
   redis = {
     pcall = function(...) return command(nil, ...) end,
     call = function(...)
-      local caller = debug.getinfo(2, "Sl")
-      local reply = command(caller and caller.source == SOURCE and caller.currentline or nil, ...)
+      local reply = command(calling_line(), ...)
       if field(reply, "err", "string") then error(reply) end
       return reply
     end,
@@ -239,13 +248,14 @@ local function compile(sha, code)
   return script, problem
 end
 
-return function(sha, code, only_compile, keys, arguments, resp3)
+-- Return the kind of the last message of lua_worker.py, and the reply.
+function run(sha, code, only_compile, keys, arguments, resp3)
   local script, problem = compile(sha, code)
   if not script then
     checked(false, problem)
-    return false, line("-ERR Error compiling script (new function): ", problem)
+    return "invalid", line("-ERR Error compiling script (new function): ", problem)
   end
-  if only_compile then return true, "" end
+  if only_compile then return "done", "" end
   local environment = { KEYS = keys, ARGV = arguments }
   environment._G = environment
   setfenv(script, setmetatable(environment, globals))
@@ -257,8 +267,13 @@ return function(sha, code, only_compile, keys, arguments, resp3)
     if type(value) ~= "table" then value = { "ERR " .. tostring(value), "" } end -- `describe` failed
     value = { err = value[1] .. " script: " .. sha .. value[2] .. "." }
   end
-  local reply = render(value, resp3, 0)
+  local kind, reply = rawequal(value, PENDING) and "return" or "done", render(value, resp3, 0)
   script, environment, value = nil, nil, nil
   if collectgarbage("count") > 4096 then collectgarbage() end
-  return true, reply
+  return kind, reply
 end
+
+-- Return what `run` does for a script that returns the RESP2 `reply` to a call.
+local function relay(reply, resp3) return "done", render(parse(reply, 1), resp3, 0) end
+
+return run, relay
