@@ -158,6 +158,10 @@ class Attempt:
         except Refused:
             return True
 
+    def bodies(self) -> list[bytes]:
+        """Return the encoded commands of `calls`."""
+        return [body for body, _ in self.calls]
+
     def results_for_parts(self, results: Sequence[bytes] | None) -> Sequence[bytes] | None:
         """Return the results of the commit's unchecked calls, without those of blind writes."""
         if not (results and self._blind):

@@ -305,8 +305,7 @@ class ScriptRunner:
                     reply = error(f"{OOM if type(exc) is Full else 'ERR '}{exc}")
                     job.connection.finish_job(aborted_if_full(reply) if job.multi else reply)
                     continue
-                bodies = [body for body, _ in attempt.calls] if self._reserved.live() else ()
-                if bodies and await in_slices(self._yields(job, bodies)):
+                if self._reserved.live() and await in_slices(self._yields(job, attempt.bodies())):
                     _note_keys(attempt)
                     continue
                 if await self._must_wait(attempt):
@@ -325,7 +324,7 @@ class ScriptRunner:
     async def _must_wait(self, attempt: Attempt) -> bool:
         if attempt.job.log_full is not None or not self._gateway.room.throttle.is_active:
             return False
-        return await in_slices(Exemption().run(may_grow([body for body, _ in attempt.calls])))
+        return await in_slices(Exemption().run(may_grow(attempt.bodies())))
 
     def _resume(self, job: Job, log_full: str) -> None:
         job.log_full = log_full
@@ -368,8 +367,7 @@ class ScriptRunner:
         is_long = any(a.budget.used > KEYS_MAX / m.WRITTEN_MAX or a.size > most for a in attempts)
         # A first attempt that only reads needs no log entry. A retry needs a tick.
         writes = is_long or any(
-            each.job.deadline is not None
-            or not is_read_only(_MACHINE, [body for body, _ in each.calls])
+            each.job.deadline is not None or not is_read_only(_MACHINE, each.bodies())
             for each in attempts
         )
         claim_s = self._claim_s(attempts) if writes else 0
