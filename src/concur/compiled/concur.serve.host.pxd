@@ -15,7 +15,7 @@ cdef class NodeSlot:
     cdef readonly object id, role, leader
     cdef readonly dict timers, routes, waiting
     cdef object last_op, _jitter, _choices, _step_ns
-    cdef bint _stepping
+    cdef bint _stepping, declares_leader
     cdef public bint isolated
 
     cpdef step(self, source, event, path=*)

@@ -56,6 +56,7 @@ from concur.effects import (
 from concur.errors import ConcurError
 from concur.messages import Message, encode
 from concur.node import Config, Node
+from concur.parts.batching import Batching
 from concur.parts.transfer import Lent, TakeSnapshot
 from concur.runtime.addresses import recipients
 from concur.runtime.durable import restored
@@ -144,6 +145,7 @@ class NodeSlot:
         self.waiting: dict[int, Callable[[Outcome], None]] = {}
         self.last_op = 0
         self.leader = ""  # as of the end of the last turn
+        self.declares_leader = isinstance(node, Batching)
         self.thrifty: ThriftySender | None = None
         self._jitter = Stream(seed, "jitter", self.id)
         self._choices = Stream(seed, "choose", self.id)
@@ -363,7 +365,10 @@ class Host:
             return
         self.counters["turns"] += 1
         for slot in self._replicas:
-            leader = slot.node.replica_status().leader or ""
+            node: Any = slot.node
+            if slot.declares_leader and node.leader == slot.leader:
+                continue  # a whole status takes as long as a step
+            leader = node.replica_status().leader or ""
             if leader != slot.leader:
                 self._on_leader_change(slot, leader)
         if self._inbox:
@@ -373,16 +378,19 @@ class Host:
         """Return whether records that were written behind have become durable meanwhile."""
         self._dirty = self.sync_behind is None and self.disk.dirty
         self._steps()
+        took_ns = None
         if self._dirty:
             start_ns = time.perf_counter_ns()
             self.disk.sync()
-            self.watchdog.record_sync(time.perf_counter_ns() - start_ns)
+            took_ns = time.perf_counter_ns() - start_ns
             self.notify_synced(self.unsynced)
             self.unsynced = []
         held, self._held = self._held, []
         for slot, effect in held:
             self._release(slot, effect)
         self.network.flush()
+        if took_ns is not None:
+            self.watchdog.record_sync(took_ns)
         return self.sync_behind is not None and self.sync_behind()
 
     def _steps(self) -> None:
