@@ -79,6 +79,7 @@ nav:
       - Choose Honu's peers: guides/honu-peers.md
       - Local clusters: guides/local-clusters.md
       - Deploy a cluster: guides/deploy.md
+      - Users: guides/users.md
       - Run in containers: guides/containers.md
       - Runbook: guides/runbook.md
       - Upgrades: guides/upgrades.md

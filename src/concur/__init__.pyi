@@ -24,6 +24,7 @@ from concur.embedded.recipes.containers import MISSING as MISSING
 from concur.embedded.recipes.topic import ProducerFenced as ProducerFenced
 from concur.embedded.simulated import Program as Program
 from concur.errors import (
+    AccessDenied as AccessDenied,
     BadInput as BadInput, ClusterReplaced as ClusterReplaced, CommandRefused as CommandRefused,
     ConcurError as ConcurError, DefiniteError as DefiniteError, IndefiniteError as IndefiniteError,
     NoQuorum as NoQuorum, SnapshotTooOld as SnapshotTooOld,

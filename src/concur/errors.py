@@ -7,8 +7,8 @@ if TYPE_CHECKING:
     from concur.machines.base import MachineError
 
 __all__ = [
-    "BadInput", "ClusterReplaced", "CommandRefused", "ConcurError", "DefiniteError",
-    "IndefiniteError", "InputWarning", "NoQuorum", "SnapshotTooOld",
+    "AccessDenied", "BadInput", "ClusterReplaced", "CommandRefused", "ConcurError",
+    "DefiniteError", "IndefiniteError", "InputWarning", "NoQuorum", "SnapshotTooOld",
 ]  # fmt: skip
 
 
@@ -37,6 +37,13 @@ class BadInput(ConcurError, ValueError):
 
     The message is one line that states what is wrong, where, and what was expected. The command
     line prints it without a traceback and exits with status 2.
+    """
+
+
+class AccessDenied(BadInput):
+    """The cluster does not accept the credential, or the user's role does not allow the request.
+
+    The request had no effect, and a retry does not help.
     """
 
 

@@ -8,11 +8,11 @@ cdef class RespConnection:
     cdef Gateway _gateway
     cdef readonly Parser _parser
     cdef readonly object _transport
-    cdef public object failure, id, job, name, since_ms, transaction, waiter, watching
+    cdef public object failure, id, job, name, since_ms, transaction, user, waiter, watching
     cdef public list bodies, keys, replies
     cdef public Py_ssize_t bytes, db, held, protocol, known, known_taken, subscribed
     cdef public bint authenticated, backlog, busy, closing, resuming, paused, blocked, timed, waiting
-    cdef public bint has_written, is_pipelined, readonly, stalled, writes
+    cdef public bint has_written, is_pipelined, may_write, readonly, stalled, writes
     cdef object _inbox, _outbox
     cdef public Py_ssize_t bytes_taken, wants_room, _reading_reviews
     cdef public bint awaits_room, congested, half_closed, _has_unparsed

@@ -583,5 +583,6 @@ def connect(
     timeout_s: float = 10.0,
     start_timeout_s: float | None = 10.0,
     wait: bool = True,
+    password: str | None = None,
 ) -> BlockingConnectedNode:
     """Connect to a cluster without holding a replica, and return a node with the same interface."""

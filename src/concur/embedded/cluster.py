@@ -18,9 +18,10 @@ from concur.embedded.objects.shipping import dump_classes
 from concur.embedded.process import ReplicaProcess
 from concur.embedded.tcp import TcpConnection
 from concur.errors import BadInput, ConcurError, DefiniteError, IndefiniteError, NoQuorum, between
-from concur.serve.client import DEADLINE_S_MAX, AsyncClient
+from concur.serve.client import DEADLINE_S_MAX, AsyncClient, credentials
 from concur.serve.config import NodeConfig
 from concur.serve.members.description import Description, NoNodeAnswers, TlsFiles, Where, discover
+from concur.serve.net.login import Credentials
 from concur.serve.ops.switching import specification
 from concur.serve.storage import layout
 
@@ -143,12 +144,14 @@ class AsyncClusterNode(AsyncNode):
                 self._waiting_for = str(error).partition(";")[0]
                 await asyncio.sleep(RETRY_S)
 
-    async def _discover(self, where: Where, tls: TlsFiles | None) -> Description:
+    async def _discover(
+        self, where: Where, tls: TlsFiles | None, login: Credentials | None = None
+    ) -> Description:
         """Wait until a node at `where` answers. Raises BadInput if it runs another machine."""
         self._waiting_for = "no node has answered"
         while True:
             try:
-                description = await discover(where, tls)
+                description = await discover(where, tls, None, login)
                 break
             except NoNodeAnswers as error:
                 self._waiting_for = str(error)
@@ -196,13 +199,18 @@ class AsyncClusterNode(AsyncNode):
         return self._waiting_for
 
     def _client(
-        self, description: Description, protocol: Protocol | None, tls: TlsFiles | None, name: str
+        self,
+        description: Description,
+        protocol: Protocol | None,
+        tls: TlsFiles | None,
+        name: str,
+        password: str | None = None,
     ) -> AsyncClient:
         protocol = description.make_protocol(protocol)
         protocol = type(protocol)(
             **protocol.get_params(deep=False) | {"deadline_s": self._timeout_s}
         )
-        return AsyncClient(description, protocol, tls, name, machine=Embedded())
+        return AsyncClient(description, protocol, tls, name, machine=Embedded(), password=password)
 
     # --- the state of the cluster -----------------------------------------------------------------
 
@@ -241,17 +249,20 @@ class AsyncConnectedNode(AsyncClusterNode):
         protocol: Protocol | None,
         tls: TlsFiles | None,
         name: str,
+        password: str | None = None,
         **options: Any,
     ) -> None:
         super().__init__(None, **options)
         self._where, self._protocol, self._tls, self._name = where, protocol, tls, name
+        self._login = credentials(name, password)
 
     def __repr__(self) -> str:
         return f"<concur client of {self._where}>"
 
     async def _open(self) -> AsyncClient:
-        description = await self._discover(self._where, self._tls)
-        return self._client(description, self._protocol, self._tls, self._name)
+        description = await self._discover(self._where, self._tls, self._login)
+        password = self._login.password or None
+        return self._client(description, self._protocol, self._tls, self._name, password)
 
 
 class AsyncEmbeddedNode(AsyncClusterNode):

@@ -137,7 +137,7 @@ def embed(
         raise BadInput(f"tls={tls!r}, expected the paths (certificate, key, authority)")
     if admin and not (find_spec("h11") and find_spec("prometheus_client")):
         raise BadInput(f"admin= needs the serve extra; run: {install_extra('serve')}")
-    files = [os.path.abspath(path) for path in tls] if tls else ["", "", ""]
+    files = [os.path.abspath(path) if path else "" for path in tls] if tls else ["", "", ""]
     chosen = _with_defaults(protocol)
     fields = {
         "cluster": cluster, "node": name, "nodes": dict(nodes), "protocol": import_name(chosen),
@@ -173,6 +173,7 @@ def connect(
     timeout_s: float = 10.0,
     start_timeout_s: float | None = 10.0,
     wait: bool = True,
+    password: str | None = None,
 ) -> AsyncConnectedNode:
     """Connect to a cluster without holding a replica, and return a node with the same interface.
 
@@ -187,16 +188,20 @@ def connect(
     tls : tuple of three paths, optional
         A certificate that names `name`, its key, and the cluster's authority.
     name : str, default "client"
-        The client's name.
+        The client's name, which is that of its user if the cluster has users.
     timeout_s : float, default 10
         How long an operation is retried before it raises.
     start_timeout_s : float or None, default 10
         How long to wait for a node to answer; None waits without limit.
     wait : bool, default True
         With False, return at once and keep connecting in the background.
+    password : str, optional
+        The password of the user `name`. The first two items of `tls` may then be None.
 
     Raises
     ------
+    AccessDenied
+        If the cluster has users, and does not admit this client.
     BadInput
         If an argument is invalid, or the cluster runs another state machine.
     NoQuorum
@@ -210,7 +215,7 @@ def connect(
     """
     known = None if protocol is None else as_protocol(protocol)
     return AsyncConnectedNode(
-        nodes, known, tls, name,
+        nodes, known, tls, name, password,
         objects=objects, timeout_s=timeout_s, start_timeout_s=start_timeout_s, wait=wait,
     )  # fmt: skip
 

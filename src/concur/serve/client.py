@@ -28,7 +28,7 @@ from msgspec.structs import replace
 from concur._internal.loop_thread import Call, LoopThread
 from concur.base import Protocol
 from concur.effects import Definite, Indefinite, Ok, Outcome, Persist, SaveSnapshot, Start
-from concur.errors import BadInput, ClusterReplaced, between
+from concur.errors import AccessDenied, BadInput, ClusterReplaced, between
 from concur.errors import CommandRefused as CommandRefused
 from concur.errors import DefiniteError as DefiniteError
 from concur.errors import IndefiniteError as IndefiniteError
@@ -55,6 +55,7 @@ from concur.serve.members.description import (
 from concur.serve.members.description import describe as describe
 from concur.serve.members.topology import as_seen_by_clients, reconfigure, replicas_among
 from concur.serve.net.frames import Hello
+from concur.serve.net.login import Credentials
 from concur.serve.net.query import NoAnswer
 from concur.serve.net.tls import client_context
 from concur.serve.net.transport import Transport
@@ -73,6 +74,7 @@ from concur.serve.shards import blocking
 from concur.serve.shards.layout import full_name, is_interactive, shards_of
 from concur.serve.shards.session import AsyncSnapshot, AsyncTransaction, Session
 from concur.serve.system.environment import env
+from concur.serve.users.table import Role
 from concur.sessions import IN_FLIGHT_MAX
 
 T = TypeVar("T")
@@ -99,6 +101,15 @@ SEARCH_S = 0.5
 LOCAL = "local"
 
 
+def credentials(name: str, password: str | None, group: str | None = None) -> Credentials:
+    """Return what a client presents to the nodes. Raises BadInput."""
+    if not isinstance(name, str) or not name or set("/:") & set(name):
+        raise BadInput(f"name={name!r}, expected one without '/' and ':'")
+    if password is not None and not (isinstance(password, str) and password.strip()):
+        raise BadInput("password: expected a str that is not empty")
+    return Credentials(name, (password or "").strip(), group)  # as a node strips its file
+
+
 class NoStorage:
     """The storage of a client's host. Clients persist nothing, so every write is a bug."""
 
@@ -123,7 +134,7 @@ class AsyncClient:
     ----------
     description : Description
         The cluster's name, protocol, state machine and node addresses.
-    protocol, tls, name, routing, staleness_s
+    protocol, tls, name, routing, staleness_s, password
         As for `connect`.
     machine : Machine, optional
         The cluster's state machine. By default, the one that the description names.
@@ -149,9 +160,10 @@ class AsyncClient:
         machine: Machine[Any, Any] | None = None,
         routing: str | Mapping[str, Any] | None = None,
         staleness_s: float | None = None,
+        password: str | None = None,
     ) -> None:
-        if not isinstance(name, str) or not name or set("/:") & set(name):
-            raise BadInput(f"name={name!r}, expected one without '/' and ':'")
+        login = credentials(name, password, description.group)
+        self._role = Role.ADMIN  # until a node with users says otherwise
         self._pid = os.getpid()
         self.description = description
         self.protocol = description.make_protocol(protocol)
@@ -183,7 +195,7 @@ class AsyncClient:
             cluster=full_name(description.cluster, self.protocol), hosted=(self._id,),
             receive=self._receive, link=self._on_link, restored=description.restored,
             client_tls=client_context(*tls) if tls else None, greet=self._greet,
-            refused=lambda id: self._host.notify_down(id),
+            refused=lambda id: self._host.notify_down(id), login=login,
         )  # fmt: skip
         self._gate.room.is_linked = self._transport.reaches
         self._host = Host(self._transport, NoStorage(), group=description.group)
@@ -224,6 +236,7 @@ class AsyncClient:
         machine: Machine[Any, Any] | None = None,
         routing: str | Mapping[str, Any] | None = None,
         staleness_s: float | None = None,
+        password: str | None = None,
     ) -> Self:
         """Look up the cluster at `where`, and return a client for it.
 
@@ -239,9 +252,10 @@ class AsyncClient:
             The cluster's protocol. Needed only if it cannot be looked up here by name.
         tls : tuple of three paths, optional
             The client's certificate, which must name `name`; its key; and the authority that
-            signed the nodes' certificates.
+            signed the nodes' certificates. With `password`, the first two may be None.
         name : str
-            The client's name, without "/" or ":". Clients with one name are one tenant.
+            The client's name, without "/" or ":". Clients with one name are one tenant. If the
+            cluster has users, it is the user's name, or with a certificate the name in that.
         token : str, optional
             The token of the admin address, which is required beyond loopback.
         machine : Machine, optional
@@ -253,13 +267,17 @@ class AsyncClient:
         staleness_s : float, optional
             Let a nearby read replica answer reads from its own state, which may lack the commands
             of the last so many seconds, this client's included. By default reads are linearizable.
+        password : str, optional
+            The password of the user `name`. It is never sent to a peer address.
 
         Raises
         ------
+        AccessDenied
+            If the cluster has users, and does not admit this client.
         BadInput
             If an argument is invalid, or no cluster description is found at `where`.
         """
-        description = await discover(where, tls, token)
+        description = await discover(where, tls, token, credentials(name, password))
         client = cls(
             description,
             protocol,
@@ -268,18 +286,25 @@ class AsyncClient:
             machine=machine,
             routing=routing,
             staleness_s=staleness_s,
+            password=password,
         )
-        await client.wait_for_links()
+        try:
+            await client.wait_for_links()
+        except BaseException:
+            await client.close()
+            raise
         return client
 
     async def wait_for_links(self) -> None:
         """Wait until each node has been dialled once, for at most the protocol's `retry_s`.
 
         Without a link, the first command would be dropped and not resent until `retry_s` later.
+        Raises AccessDenied.
         """
         within_s = getattr(self.protocol, "retry_s", LINKS_S_MAX)
         until_s = self._loop.time() + within_s
         await self._transport.tried(within_s)
+        self._require_admitted()
         while self._gate.expects_announcement and self._loop.time() < until_s:
             await asyncio.sleep(0.001)
 
@@ -328,6 +353,7 @@ class AsyncClient:
 
     def _on_link(self, id: str, up: bool) -> None:
         if up and id in self.description.nodes:
+            self._role = Role.__members__.get(self._transport.role_at(id).upper(), Role.ADMIN)
             self._transport.send(ROUTE, self._id, id, "", encode(Gossip(None)))
             self._transport.flush()
 
@@ -355,6 +381,21 @@ class AsyncClient:
                 f", at {', '.join(sorted(self._foreign))}; connect again to use that one"
             )
 
+    def _require_admitted(self) -> None:
+        """Raise AccessDenied if nodes refuse the client, and those left are no majority."""
+        if (denials := self._transport.denials) and 2 * len(self.unreachable) >= len(self.replicas):
+            node, why = min(denials.items())
+            raise AccessDenied(f"{node}: access denied: {why!r}")
+
+    def _require_role(self, command: Any) -> None:
+        """Raise AccessDenied for a command on which the nodes would close the link."""
+        from concur.serve.users.commands import role_of  # it imports the coordination machine
+
+        if self._role < (needed := role_of(self.machine, command)):
+            raise AccessDenied(
+                f"{type(command).__name__} needs the role {needed}, but the user has {self._role}"
+            )
+
     async def _search(self, listed: dict[str, str]) -> None:
         """Whenever no majority is reachable, find out what redialling cannot."""
         while True:
@@ -374,7 +415,8 @@ class AsyncClient:
         """Ask for the cluster ID at the address of `node`. A restored cluster admits no link."""
         try:
             address = self.description.nodes[node]
-            report = await ask(address, Question(), self._transport.client_tls)
+            tls, login = self._transport.client_tls, self._transport.login
+            report = await ask(address, Question(), tls, login)
         except (KeyError, NoAnswer):  # KeyError: it has just been removed
             return
         own = self._cluster_id or (self._book.id if self._book else "")
@@ -416,6 +458,8 @@ class AsyncClient:
 
         Raises
         ------
+        AccessDenied
+            If the user's role does not allow the command, or the user has been removed.
         BadInput
             If the command is too large or not one of the machine, or the deadline is invalid.
         CommandRefused
@@ -555,6 +599,7 @@ class AsyncClient:
         if self._host.failed.done():
             raise DefiniteError(f"the client stopped: {self._host.failed.exception()}")
         self._require_same_cluster()
+        self._require_admitted()
 
     def _encode(self, command: Any) -> bytes:
         """Encode a command. Raises BadInput if it is invalid or too large."""
@@ -579,6 +624,8 @@ class AsyncClient:
         if why := self.protocol.unserved(self.machine.name, (type(command),)):
             raise DefiniteError(f"{self.protocol.label} {why}")
         self._require_usable()
+        if self._role is not Role.ADMIN:
+            self._require_role(command)
         if self._session is not None:  # a batch would be no transaction, and would wait for locks
             writes, until_s = not self.machine.read_only(command), self._loop.time() + timeout_s
             return self.decode_result(await self._session.call(body, until_s, writes=writes))
@@ -680,6 +727,7 @@ class AsyncClient:
     def _send_direct(self, to: str, message: Message) -> bool:
         self._require_same_process()
         self._require_same_cluster()
+        self._require_admitted()
         group = self.description.group + direct.DIRECT_SUFFIX
         sent = self._transport.send(group, self._id, to, "", encode(message))
         self._transport.flush()
@@ -736,7 +784,7 @@ class Client:
 
     Parameters
     ----------
-    where, protocol, tls, name, token, machine, routing, staleness_s
+    where, protocol, tls, name, token, machine, routing, staleness_s, password
         As for `AsyncClient.connect`.
 
     Raises
@@ -763,11 +811,12 @@ class Client:
         machine: Machine[Any, Any] | None = None,
         routing: str | Mapping[str, Any] | None = None,
         staleness_s: float | None = None,
+        password: str | None = None,
     ) -> None:
         async def connect() -> None:
             self._client = await AsyncClient.connect(
                 where, protocol=protocol, tls=tls, name=name, token=token, machine=machine,
-                routing=routing, staleness_s=staleness_s,
+                routing=routing, staleness_s=staleness_s, password=password,
             )  # fmt: skip
 
         self._thread = LoopThread(self._close, "client")

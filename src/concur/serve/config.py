@@ -34,7 +34,12 @@ key = "r1.key"
 authority = "ca.pem"            # signs the certificates of peers and of etcd clients
 password_file = "password"      # for the Redis AUTH command
 token_file = "token"            # for the admin endpoint
-insecure = false
+peer_password_file = ""         # what nodes prove to each other, with [users] and without TLS
+insecure = false                # or the names of single listeners: ["admin"]
+
+[users]                         # optional; read again while the node runs
+app = { role = "write", password_file = "app-password", groups = ["default", "audit"] }
+ops = { role = "admin", certificate = "ops" }
 
 [groups.audit]                  # another replica group; shares the nodes and the peer port
 protocol = "multi-paxos"
@@ -76,8 +81,10 @@ from concur.serve.members.topology import (
 )
 from concur.serve.members.topology import universe as universe
 from concur.serve.net.addresses import split_address
+from concur.serve.net.login import Credentials
 from concur.serve.system.paths import expand
 from concur.serve.system.shared_file import check_unshared, specialise
+from concur.serve.users.table import FIRST_GROUP
 from concur.status import status_problem
 
 NODES_MAX = 100
@@ -90,7 +97,7 @@ CLUSTER_HAS = ("synchronized_clock", "bounded_clock")
 `concur.serve.clocks.bounded_clock`.
 """
 
-DERIVED_FIELDS = ("group", "base", "init", "ephemeral")
+DERIVED_FIELDS = ("group", "base", "file", "init", "ephemeral")
 """Fields of `NodeConfig` that are derived, and cannot be set in a file."""
 
 
@@ -111,7 +118,21 @@ class Security(msgspec.Struct, frozen=True):
     authority: str = ""
     password_file: str = ""
     token_file: str = ""
-    insecure: bool = False
+    insecure: bool | tuple[Literal["peers", "redis", "admin", "etcd"], ...] = False
+    peer_password_file: str = ""
+
+    def is_insecure(self, listener: str) -> bool:
+        """Return whether `listener` may be unprotected beyond loopback."""
+        return listener in self.insecure if isinstance(self.insecure, tuple) else self.insecure
+
+
+class UserEntry(msgspec.Struct, frozen=True, kw_only=True):
+    """One user. `certificate` is a name in its certificate, and not a path."""
+
+    role: Literal["monitor", "read", "write", "admin"]
+    password_file: str = ""
+    certificate: str = ""
+    groups: tuple[str, ...] = (FIRST_GROUP,)
 
 
 class Group(msgspec.Struct, frozen=True, kw_only=True):
@@ -147,10 +168,14 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
     listen: Listen = Listen()
     security: Security = Security()
     groups: dict[str, Group] = {}
+    users: dict[str, UserEntry] | None = None
+    """None admits everyone, and an empty table nobody."""
     group: str = ""
     """The group that this configuration describes; "" is the first, unnamed group."""
     base: str = "."
     """The directory against which relative paths are resolved."""
+    file: str = ""
+    """The file that the configuration was read from, if any."""
     init: bool = False
     """Whether this start creates the storage of a new cluster, as `--init` says."""
     ephemeral: bool = False
@@ -173,15 +198,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     def secret(self, name: str) -> str:
         """Return the first line of the file `name`, or "" if `name` is empty. Raises BadInput."""
-        if not name:
-            return ""
-        path = self.path(name)
-        with expecting(path, "a readable file"), path.open("rb") as file:
-            data = file.read(SECRET_BYTES_MAX + 1)
-        first = data.removeprefix(codecs.BOM_UTF8).split(b"\n", 1)[0].strip()
-        if not first or len(data) > SECRET_BYTES_MAX:
-            raise BadInput(f"{path}: expected a secret of 1 to {SECRET_BYTES_MAX} bytes")
-        return first.decode("utf-8", "surrogateescape")
+        return read_secret(self.path(name)) if name else ""
 
     def tls_files(self) -> tuple[Path, Path, Path] | None:
         """Return the certificate, key and authority, or None. Raises BadInput if incomplete."""
@@ -192,6 +209,12 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
         if not all(names):
             raise BadInput("security: expected certificate, key and authority, or none of them")
         return self.path(names[0]), self.path(names[1]), self.path(names[2])
+
+    def login(self) -> Credentials | None:
+        """Return what the node presents to its peers in place of a certificate. Raises BadInput."""
+        if password := self.secret(self.security.peer_password_file):
+            return Credentials(self.node, password, is_mutual=self.users is not None)
+        return None
 
     @property
     def replicas(self) -> tuple[str, ...]:
@@ -232,6 +255,16 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
         plain = {k: v for k, v in given.items() if "__" not in k}
         made = kind(**{**kind.cluster_defaults, **plain})
         return made.set_params(**{k: v for k, v in given.items() if "__" in k})
+
+
+def read_secret(path: Path) -> str:
+    """Return the first line of a file with a password or a token. Raises BadInput."""
+    with expecting(path, "a readable file"), path.open("rb") as file:
+        data = file.read(SECRET_BYTES_MAX + 1)
+    first = data.removeprefix(codecs.BOM_UTF8).split(b"\n", 1)[0].strip()
+    if not first or len(data) > SECRET_BYTES_MAX:
+        raise BadInput(f"{path}: expected a secret of 1 to {SECRET_BYTES_MAX} bytes")
+    return first.decode("utf-8", "surrogateescape")
 
 
 def flat_parameters(protocol: Protocol) -> dict[str, Any]:
@@ -334,16 +367,45 @@ def read(path: str | Path, join: tuple[str, ...] = (), node: str | None = None) 
     _choose_node(plain, node, path)
     if isinstance(plain.get("join"), str):
         plain["join"] = [plain["join"]]
-    try:
-        made = msgspec.convert(plain, NodeConfig)
-    except msgspec.ValidationError as error:
-        problem, _, key = str(error).partition(" - at ")
-        where = f"{path}: {key.strip('`$.')}" if key else path
-        raise BadInput(f"{where}: {problem}") from None
-    made = msgspec.structs.replace(made, base=str(Path(path).parent), join=join + made.join)
+    users = _users_in(plain, str(path))
+    made: NodeConfig = _convert(plain, NodeConfig, f"{path}: ")
+    made = msgspec.structs.replace(
+        made, base=str(path.parent), file=str(path.absolute()), join=join + made.join, users=users
+    )
     check(made, str(path))
     check_groups(made, str(path))
     return made
+
+
+def read_users(config: NodeConfig) -> dict[str, UserEntry] | None:
+    """Return the users that the file of `config` lists now. Raises BadInput."""
+    users = _users_in(read_toml(Path(config.file), config.file), config.file)
+    for name, entry in (users or {}).items():
+        _check_user(config, name, entry, f"{config.file}: users.{name}")
+    return users
+
+
+def _users_in(plain: dict[str, Any], where: str) -> dict[str, UserEntry] | None:
+    """Convert each user on its own, so that an error names it. Raises BadInput."""
+    if "users" not in plain:
+        return None
+    users = {}
+    for name, table in _convert(plain["users"], dict[str, Any], f"{where}: users.").items():
+        check_name(name, f"{where}: user")
+        if isinstance(table, dict):
+            _check_known(table, UserEntry, f"{where}: users.{name}")
+        users[name] = _convert(table, UserEntry, f"{where}: users.{name}.")
+    return users
+
+
+def _convert(plain: Any, kind: Any, prefix: str) -> Any:
+    """Return `plain` as a `kind`. Raises BadInput, with `prefix` before the key at fault."""
+    try:
+        return msgspec.convert(plain, kind)
+    except msgspec.ValidationError as error:
+        problem, _, key = str(error).partition(" - at ")
+        where = prefix + key.strip("`$.") if key else prefix.rstrip(":. ")
+        raise BadInput(f"{where}: {problem}") from None
 
 
 def _choose_node(plain: dict[str, Any], node: str | None, path: Path) -> None:
@@ -379,12 +441,14 @@ def _tables(plain: dict[str, Any], where: str) -> list[tuple[str, dict[str, Any]
 def check_fields(plain: dict[str, Any], where: str) -> None:
     """Raise BadInput for an unknown field, listing the valid ones."""
     for here, table, kind in _tables(plain, where):
-        known = [field for field in kind.__struct_fields__ if field not in DERIVED_FIELDS]
-        for field in table:
-            if field not in known:
-                raise BadInput(
-                    f"{here}: unknown field {field!r}, expected one of {', '.join(known)}"
-                )
+        _check_known(table, kind, here)
+
+
+def _check_known(table: dict[str, Any], kind: Any, where: str) -> None:
+    known = [field for field in kind.__struct_fields__ if field not in DERIVED_FIELDS]
+    for field in table:
+        if field not in known:
+            raise BadInput(f"{where}: unknown field {field!r}, expected one of {', '.join(known)}")
 
 
 def check(config: NodeConfig, where: str) -> None:
@@ -411,6 +475,48 @@ def check(config: NodeConfig, where: str) -> None:
         config.make_protocol().located(dict.fromkeys(config.replicas, ""))
     if config.preferred_leader:
         _check_preferred_leader(config, where)
+    if config.security.peer_password_file and config.security.certificate:
+        raise BadInput(
+            f"{where}: security has both peer_password_file and a certificate; remove the first, "
+            "since with TLS certificates identify the nodes"
+        )
+    if config.users is not None:
+        _check_users(config, where)
+
+
+def _check_users(config: NodeConfig, where: str) -> None:
+    security = config.security
+    if security.password_file:
+        raise BadInput(
+            f"{where}: both [users] and security.password_file; move it to a user named default, "
+            'for whom AUTH needs no name, with role = "admin" and every group'
+        )
+    if not (security.certificate or security.peer_password_file):
+        raise BadInput(
+            f"{where}: with [users], nodes need a credential too; expected a certificate or a "
+            "peer_password_file in [security]"
+        )
+    if FIRST_GROUP in config.groups:
+        raise BadInput(
+            f"{where}: groups.{FIRST_GROUP}: [users] has that name for the first group, expected "
+            "another name"
+        )
+    for name, entry in (config.users or {}).items():
+        _check_user(config, name, entry, f"{where}: users.{name}")
+
+
+def _check_user(config: NodeConfig, name: str, entry: UserEntry, where: str) -> None:
+    if not (entry.password_file or entry.certificate):
+        raise BadInput(f"{where}: expected a password_file, or the name in its certificate")
+    if entry.certificate and not config.security.certificate:
+        raise BadInput(f"{where}: certificate, but [security] has no TLS; expected a password_file")
+    if {name, entry.certificate} & config.nodes.keys():
+        raise BadInput(f"{where}: has the name of a node, expected another name")
+    known = (FIRST_GROUP, *config.groups)
+    if not entry.groups or not set(entry.groups) <= set(known):
+        raise BadInput(
+            f"{where}: groups {list(entry.groups)!r:.200}, expected some of {', '.join(known)}"
+        )
 
 
 def check_address(address: str, where: str) -> None:

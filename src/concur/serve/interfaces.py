@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from concur.serve.shards.service import Shards
     from concur.serve.storage.store import Store
     from concur.serve.storage.syncer import Syncer
+    from concur.serve.users.table import Users
     from concur.status import ReplicaStatus
 
 
@@ -64,6 +65,8 @@ class Backend(Protocol):
     budget: Budget
     transport: Transport
 
+    @property
+    def users(self) -> Users | None: ...
     @property
     def cluster_id(self) -> str: ...
     @property

@@ -41,6 +41,7 @@ from concur.serve.lifecycle.preflight import (
     check_etcd,
     check_security,
     identity_of,
+    password_warnings,
     protocol_warnings,
     roles_of,
 )
@@ -64,9 +65,10 @@ from concur.serve.net.addresses import CannotListen, split_address
 from concur.serve.net.binding import await_address, check_address
 from concur.serve.net.budget import process_budget
 from concur.serve.net.links import Limits
+from concur.serve.net.login import Guard
 from concur.serve.net.resolve import await_own_name
 from concur.serve.net.routing import Router, reply_direct
-from concur.serve.net.tls import client_context, listener_context, server_context
+from concur.serve.net.tls import client_context, listener_context, server_context, users_context
 from concur.serve.net.transport import Transport
 from concur.serve.ops.health import Health
 from concur.serve.ops.shortage import Shortage
@@ -95,6 +97,8 @@ from concur.serve.storage.store import Store
 from concur.serve.storage.syncer import Syncer
 from concur.serve.system.environment import env
 from concur.serve.system.fd_limits import gateway_share, peers_share
+from concur.serve.users.reload import Reload
+from concur.serve.users.table import Users
 from concur.status import ReplicaStatus
 
 if TYPE_CHECKING:
@@ -175,6 +179,11 @@ class Server:
         )  # fmt: skip
         if isinstance(self._batch.inner, KeepsStore) and self.shards is None:
             self.services += (Retention(self, self._batch.inner, self.capacity.free_memory),)
+        self.users = None if config.users is None else Users()
+        """Who may connect, or None if everyone may. All groups share the first one's."""
+        self._reload = Reload(self, self.users)
+        if not config.group:
+            self.services += (self._reload,)
         self.etcd: EtcdServer | None = None
         if config.listen.etcd:
             keeps_store = check_etcd(self.protocol, self._batch.inner, "listen.etcd")
@@ -198,7 +207,7 @@ class Server:
         self.others = tuple(map(Server, config.others()))
         for other in self.others:
             other.directory = other.changes.directory = self.directory
-            other._first, other.budget = self, self.budget
+            other._first, other.budget, other.users = self, self.budget, self.users
         self.groups: dict[str, Server] = {each.config.group: each for each in (self, *self.others)}
 
     def use_config(self, config: NodeConfig) -> None:
@@ -298,6 +307,7 @@ class Server:
         config, servers = self.config, self.groups.values()
         files = config.tls_files()
         check_security(self.config)
+        self._reload.read_first(self.has_run)
         async with self._answering():
             arrival = await startup.prepare(self)
             await self.await_names(config.listen.peers or self.nodes[config.node])
@@ -321,8 +331,11 @@ class Server:
             hosted, answer=partial(startup.answer, self), receive=router.admit,
             link=router.on_link, restored=self.restored, release=own_release().name,
             greet=admission.greet, credentials=admission.credentials, refused=router.on_refused,
+            guard=self._guard(is_waiting=False),
         )  # fmt: skip
         transport.budget = self.budget
+        if self.users is not None:
+            self.users.on_change.append(transport.reject_outdated)
         self._opened.push_async_callback(transport.close)
         for server in servers:  # create the hosts first: a peer may send as soon as it connects
             server.transport, server._opened = transport, self._opened
@@ -338,7 +351,8 @@ class Server:
         gateways = sum(bool(server.config.listen.redis or server.etcd) for server in servers)
         for server in servers:
             server.addresses["peers"] = peers
-            tls = listener_context(*files) if files else None
+            make_context = listener_context if self.users is None else users_context
+            tls = make_context(*files) if files else None
             await server._start_group(tls, gateway_share(max(gateways, 1)))
         for name, address in self.nodes.items():
             if name != config.node:
@@ -374,16 +388,27 @@ class Server:
 
     def make_transport(self, hosted: tuple[str, ...], **callbacks: Any) -> Transport:
         """Return a transport for the ids `hosted`, with this node's security settings."""
-        files = self.config.tls_files()
+        files, has_users = self.config.tls_files(), self.users is not None
+        make_context = users_context if has_users else server_context
+        if "guard" not in callbacks:
+            callbacks["guard"] = self._guard(is_waiting=True)
         return Transport(
             cluster=full_name(self.config.cluster, self.protocol),
             hosted=hosted,
-            server_tls=server_context(*files) if files else None,
+            server_tls=make_context(*files) if files else None,
             client_tls=client_context(*files) if files else None,
-            insecure=self.config.security.insecure,
+            login=self.config.login(),
+            insecure=self.config.security.is_insecure("peers") or bool(files and has_users),
             limits=Limits(connections_max=min(Limits().connections_max, peers_share())),
             **callbacks,
         )
+
+    def _guard(self, is_waiting: bool) -> Guard | None:
+        if self.users is None and not self.config.security.peer_password_file:
+            return None
+        from concur.serve.users.peer_port import PeerGuard  # it imports many protocols
+
+        return PeerGuard(self, self.users, is_waiting)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         """Run `work` until this server stops. If it raises, the server fail-stops."""
@@ -460,6 +485,8 @@ class Server:
                 "cluster is healthy", store.disk, store.set_aside_bytes / 1e6, SET_ASIDE,
             )  # fmt: skip
         for line in protocol_warnings(self.protocol, self._batch.inner.name):
+            log.warning("%s", line)
+        for line in password_warnings(config, self.addresses):
             log.warning("%s", line)
         log.info(
             "%s of cluster %s: %s, %s, incarnation %d, peers at %s",

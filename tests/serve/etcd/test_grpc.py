@@ -46,7 +46,7 @@ def test_a_malformed_call_gets_its_error_and_the_connection_goes_on(tmp_path):
         ("Put", framed(b"\xff"), 3, "malformed PutRequest"),
         ("Watch", framed(b"\xff"), 3, "malformed WatchRequest"),
         ("Watch", b"\0\0", 3, "ends before its message"),
-        ("/etcdserverpb.Auth/UserAdd", PUT, 12, "TLS certificates"),
+        ("/etcdserverpb.Auth/UserAdd", PUT, 12, "[users]"),
         ("/%é", PUT, 12, "/%25%EF%BF%BD"),
     ]
 

@@ -124,9 +124,9 @@ def follow_only_when(monkeypatch, allowed):
     """Keep the nodes that are not in `allowed` from hearing any report, while they still answer."""
     ask = newcomer.ask
 
-    async def gated(address, question, tls):
+    async def gated(address, question, tls, login):
         await async_until(lambda: question.report is None or question.report.node in allowed)
-        return await ask(address, question, tls)
+        return await ask(address, question, tls, login)
 
     monkeypatch.setattr(newcomer, "ask", gated)
 
@@ -216,7 +216,7 @@ def test_a_stale_report_does_not_found_a_second_cluster(tmp_path, monkeypatch):
         async with Named(tmp_path, ABC) as cluster:
             heard_b = asyncio.Event()
 
-            async def delayed(address, question, tls):
+            async def delayed(address, question, tls, login):
                 if question.report.node != "a":
                     await asyncio.Future()
                 if address == cluster.nodes["c"] and not heard_b.is_set():
@@ -224,7 +224,7 @@ def test_a_stale_report_does_not_found_a_second_cluster(tmp_path, monkeypatch):
                     await cluster.crash("b")
                     Server(cluster.configs["b"]).make_store()
                     await cluster.launch("b")
-                report = await ask(address, question, tls)
+                report = await ask(address, question, tls, login)
                 heard_b.set()
                 return report
 

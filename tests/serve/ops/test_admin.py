@@ -30,6 +30,7 @@ from concur.serve.ops.admin import Admin
 from concur.serve.ops.http import BODY_BYTES_MAX, Limits
 from concur.serve.redis.startup import TickPolicy
 from concur.serve.server import Server
+from concur.serve.users.table import Role
 from concur.sessions import IN_FLIGHT_MAX
 from concur.status import ReplicaStatus
 from tests.serve.memory import GENEROUS_S
@@ -488,7 +489,7 @@ def test_beyond_loopback_there_must_be_tls_and_a_token(tmp_path: Path) -> None:
 
 def test_beyond_loopback_status_and_metrics_need_the_token(tmp_path: Path) -> None:
     async def main(servers: InMemoryServers, admin: Admin, address: str) -> None:
-        guarded = {path for path, (_, guard, _) in admin._routes.items() if guard}
+        guarded = {path for path, (_, role, _) in admin.routes.items() if role > Role.READ}
         changes = {"/leader", "/members", "/add", "/move", "/remove", "/switch"}
         assert guarded == {"/snapshot", "/backup", "/limits", *changes}
 

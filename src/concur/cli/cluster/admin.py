@@ -84,7 +84,7 @@ concur admin limits --history-revisions 200000 --history-mib 256 --dir ./data
 
 MIB = 1 << 20
 LIMIT_MAX = 10**12
-BAD_INPUT = (400, 401, 404, 421, 501)
+BAD_INPUT = (400, 401, 403, 404, 421, 501)
 UNDECIDED = 504
 
 NAME = argument("The node's name.", "NODE")
@@ -206,8 +206,7 @@ def post(endpoint: endpoints.Endpoint, target: str) -> dict[str, Any]:
     "definite" means that the action did not happen.
     """
     row: dict[str, Any] = {"node": endpoint.node, "address": endpoint.address}
-    if not endpoint.token:
-        raise BadInput(f"{endpoint.address}: no token, expected --token-file FILE or --dir DIR")
+    endpoint.require_credential()
     try:
         code, body = endpoint.request("POST", target, endpoints.ACTION_S_MAX)
     except endpoints.Unreachable as error:

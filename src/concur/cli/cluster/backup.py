@@ -109,8 +109,7 @@ def _download(endpoint: endpoints.Endpoint) -> Generator[bytes, None, None]:
     """Yield the bytes of a new backup. Raises Unreachable or BadInput."""
     from concur.serve.backup.file import pieces_of
 
-    if not endpoint.token:
-        raise BadInput(f"{endpoint.address}: no token, expected --token-file FILE or --dir DIR")
+    endpoint.require_credential()
     with (
         ticking(f"{endpoint.node or endpoint.address} is encoding its state") as report,
         endpoint.open("POST", "/backup", SILENCE_S_MAX) as response,

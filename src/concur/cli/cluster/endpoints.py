@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import msgspec
+from msgspec.structs import replace
 
 from concur._internal.inputs import ANSWER_BYTES_MAX, parse_json
 from concur.cli.declarations import Options, argument
@@ -48,10 +49,39 @@ class Nodes(Options):
         "not checked. Default: the system's authorities."
     )
     node: str | None = NODE
+    user: str | None = NODES.option("A user of the node file, in place of the token.", "NAME")
+    password_file: Path | None = NODES.option("The password of --user.")
+    certificate: Path | None = NODES.option("A user's certificate, in place of the token.")
+    key: Path | None = NODES.option("The key of --certificate.")
 
     def find(self) -> "list[Endpoint]":
         """Return their endpoints. Raises BadInput."""
-        return find_endpoints(**vars(self))
+        user = self._user()
+        if user and self.token_file:
+            raise BadInput("--token-file: expected either a token or a user")
+        found = find_endpoints(
+            self.addresses, self.directory, self.token_file, self.authority, self.node, bool(user)
+        )
+        if self.certificate and not all(each.https and each.authority for each in found):
+            raise BadInput("--certificate: expected an https:// address, and --authority")
+        return [replace(endpoint, **user) for endpoint in found]
+
+    def _user(self) -> dict[str, Any]:
+        """Return the fields of an `Endpoint` that identify a user, if the options name one."""
+        from concur.serve.config import read_secret
+        from concur.serve.members.description import basic
+        from concur.serve.system.paths import expand
+
+        if bool(self.user) != bool(self.password_file):
+            raise BadInput("expected --user and --password-file together")
+        if bool(self.certificate) != bool(self.key):
+            raise BadInput("expected --certificate and --key together")
+        fields: dict[str, Any] = {}
+        if self.user and self.password_file:
+            fields["login"] = basic(self.user, read_secret(expand(self.password_file)))
+        if self.certificate:
+            fields["certificate"] = self.certificate, self.key
+        return fields
 
 
 class Unreachable(ConcurError):
@@ -73,6 +103,17 @@ class Endpoint(msgspec.Struct, frozen=True):
     token: str = ""
     https: bool = False
     authority: Path | None = None
+    login: str = ""
+    """A user's `Authorization` header."""
+    certificate: tuple[Path, Path] | None = None
+    """A user's certificate and key."""
+
+    def require_credential(self) -> None:
+        """Raise BadInput if a request would have neither a token nor a user."""
+        if not (self.token or self.login or self.certificate):
+            raise BadInput(
+                f"{self.address}: no token, expected --token-file FILE or --dir DIR, or --user"
+            )
 
     @property
     def address(self) -> str:
@@ -95,18 +136,21 @@ class Endpoint(msgspec.Struct, frozen=True):
         self, method: str, target: str, timeout_s: float
     ) -> Iterator[http.client.HTTPResponse]:
         """Send a request, and yield the response with its body unread. Raises as `request` does."""
-        from concur.serve.net.tls import verifying_context
+        from concur.serve.net.tls import client_context, verifying_context
         from concur.serve.system.environment import env
 
         connection: http.client.HTTPConnection
         if self.https:
             context = verifying_context(self.authority, "--authority")
+            if self.certificate and self.authority:
+                context = client_context(*self.certificate, self.authority)
             connection = http.client.HTTPSConnection(
                 self.host, self.port, timeout=timeout_s, context=context
             )
         else:
             connection = http.client.HTTPConnection(self.host, self.port, timeout=timeout_s)
-        headers = {"Authorization": f"Bearer {self.token}"} if self.token else {}
+        credential = f"Bearer {self.token}" if self.token else self.login
+        headers = {"Authorization": credential} if credential else {}
         try:
             if not self.https:
                 connection.sock = env.connect((self.host, self.port), timeout_s)
@@ -143,6 +187,7 @@ def find_endpoints(
     token_file: Path | None,
     authority: Path | None,
     node: str | None = None,
+    has_user: bool = False,
 ) -> list[Endpoint]:
     """Return the endpoints that the command-line arguments select. Raises BadInput."""
     from concur.serve.system.paths import expand
@@ -154,7 +199,12 @@ def find_endpoints(
         from concur.serve.config import read_chosen
 
         configs = read_chosen(_configurations(expand(directory)), node)
-        return [_from_config(config, directory, token, authority) for config in configs]
+        return [
+            _from_config(
+                config, directory, "" if has_user else token or _token_of(config), authority
+            )
+            for config in configs
+        ]
     if node is not None:
         raise BadInput(f"--node {node}: expected --dir, not an ADDRESS")
     return [_from_address(address, token, authority) for address in addresses or ()]
@@ -199,6 +249,13 @@ def _configurations(directory: Path) -> list[Path]:
     return [path for path in found if path.parent.name not in gone] or found
 
 
+def _token_of(config: "NodeConfig") -> str:
+    if config.security.token_file:
+        return config.secret(config.security.token_file)
+    path = config.path(config.directory) / "admin-token"
+    return read_token(path) if path.is_file() else ""
+
+
 def _from_config(config: "NodeConfig", path: Path, token: str, authority: Path | None) -> Endpoint:
     from concur.serve.net.addresses import split_address
 
@@ -208,11 +265,6 @@ def _from_config(config: "NodeConfig", path: Path, token: str, authority: Path |
     if not port:
         raise BadInput(f"{path}: listen.admin has port 0; use the address in the node's log")
     security = config.security
-    token_path = config.path(config.directory) / "admin-token"
-    if not token and security.token_file:
-        token = config.secret(security.token_file)
-    elif not token and token_path.is_file():
-        token = read_token(token_path)
     if authority is None and security.authority:
         authority = config.path(security.authority)
     return Endpoint(host, port, config.node, token, bool(security.certificate), authority)

@@ -120,7 +120,10 @@ def fetch_status(endpoint: endpoints.Endpoint) -> dict[str, Any]:
     except endpoints.Unreachable as error:
         return row | {"why": str(error)}
     if code == 401:
-        raise BadInput(f"{endpoint.address}: wrong or missing token, expected --token-file")
+        why = "wrong or missing token, expected --token-file, or --user and its password"
+        raise BadInput(f"{endpoint.address}: {why}")
+    if code == 403:
+        raise BadInput(f"{endpoint.address}: {body.get('error')!s:.300}")
     if code == 503 and body.get("waiting"):
         return row | {"node": body.get("node", ""), "state": "waiting", "why": body.get("why", "")}
     if code != 200 or "node" not in body:

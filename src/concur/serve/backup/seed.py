@@ -210,6 +210,7 @@ async def fetch(server: Starting, digest: str, directory: Path) -> Backup:
     if not peers:
         raise BadInput(f"{directory / FILE}: missing or damaged; copy the restored backup there")
     tls = client_context(*paths) if (paths := config.tls_files()) else None
+    login = config.login()
     server.waiting = f"fetching the restored backup from one of {', '.join(peers)}"
     log.info("%s: %s", config.node, server.waiting)
     while True:
@@ -217,7 +218,7 @@ async def fetch(server: Starting, digest: str, directory: Path) -> Backup:
             with tempfile.TemporaryFile(dir=directory) as file, suppress(NoAnswer, files.Corrupt):
                 while True:
                     question = Question(seed=digest, offset=file.tell())
-                    if not file.write((await query(address, encode(question), tls))[0]):
+                    if not file.write((await query(address, encode(question), tls, login))[0]):
                         break
                 if file.tell():
                     file.seek(0)

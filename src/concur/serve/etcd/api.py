@@ -31,6 +31,8 @@ from concur.serve.etcd.schema import pb
 from concur.serve.etcd.sessions import Session
 from concur.serve.etcd.snapshot import SnapshotStream
 from concur.serve.etcd.watches import WatchStream
+from concur.serve.users.etcd_port import authenticate
+from concur.serve.users.table import Role
 
 if TYPE_CHECKING:
     from concur.serve.etcd.gateway import Gateway
@@ -280,54 +282,73 @@ class Method(NamedTuple):
     streams: bool = False
     has_many_responses: bool = False
     """Whether it answers one request with a stream."""
+    role: Role | None = None
+    """What a user needs. Without one, no user may call the method."""
+
+    def role_of(self, request: Any) -> Role | None:
+        """Return the role that a call with `request` needs."""
+        return Role.READ if self.handler is txn and _only_reads(request) else self.role
+
+
+def _only_reads(request: Any) -> bool:
+    """Return whether both branches of a transaction, and all nested ones, have only ranges."""
+    return all(
+        each.HasField("request_range")
+        or (each.HasField("request_txn") and _only_reads(each.request_txn))
+        for each in (*request.success, *request.failure)
+    )
+
+
+_open, _monitor, _read, _write, _admin = (partial(Method, role=role) for role in Role)
 
 
 _METHODS = (
-    ("KV/Range", "kv/range", Method(pb.RangeRequest, get_range)),
-    ("KV/Put", "kv/put", Method(pb.PutRequest, put)),
-    ("KV/DeleteRange", "kv/deleterange", Method(pb.DeleteRangeRequest, delete_range)),
-    ("KV/Txn", "kv/txn", Method(pb.TxnRequest, txn)),
-    ("KV/Compact", "kv/compaction", Method(pb.CompactionRequest, compact)),
-    ("Watch/Watch", "watch", Method(pb.WatchRequest, WatchStream, True)),
-    ("Lease/LeaseGrant", "lease/grant", Method(pb.LeaseGrantRequest, grant)),
-    ("Lease/LeaseRevoke", "lease/revoke kv/lease/revoke", Method(pb.LeaseRevokeRequest, revoke)),
+    ("KV/Range", "kv/range", _read(pb.RangeRequest, get_range)),
+    ("KV/Put", "kv/put", _write(pb.PutRequest, put)),
+    ("KV/DeleteRange", "kv/deleterange", _write(pb.DeleteRangeRequest, delete_range)),
+    ("KV/Txn", "kv/txn", _write(pb.TxnRequest, txn)),
+    ("KV/Compact", "kv/compaction", _write(pb.CompactionRequest, compact)),
+    ("Watch/Watch", "watch", _read(pb.WatchRequest, WatchStream, True)),
+    ("Lease/LeaseGrant", "lease/grant", _write(pb.LeaseGrantRequest, grant)),
+    ("Lease/LeaseRevoke", "lease/revoke kv/lease/revoke", _write(pb.LeaseRevokeRequest, revoke)),
     ("Lease/LeaseKeepAlive", "lease/keepalive",
-     Method(pb.LeaseKeepAliveRequest, KeepAliveStream, True)),
+     _write(pb.LeaseKeepAliveRequest, KeepAliveStream, True)),
     ("Lease/LeaseTimeToLive", "lease/timetolive kv/lease/timetolive",
-     Method(pb.LeaseTimeToLiveRequest, time_to_live)),
+     _read(pb.LeaseTimeToLiveRequest, time_to_live)),
     ("Lease/LeaseLeases", "lease/leases kv/lease/leases",
-     Method(pb.LeaseLeasesRequest, list_leases)),
-    ("Cluster/MemberList", "cluster/member/list", Method(pb.MemberListRequest, member_list)),
-    ("Maintenance/Status", "maintenance/status", Method(pb.StatusRequest, status)),
-    ("Maintenance/Alarm", "maintenance/alarm", Method(pb.AlarmRequest, alarm)),
-    ("Maintenance/Defragment", "maintenance/defragment", Method(pb.DefragmentRequest, defragment)),
+     _read(pb.LeaseLeasesRequest, list_leases)),
+    ("Cluster/MemberList", "cluster/member/list", _monitor(pb.MemberListRequest, member_list)),
+    ("Maintenance/Status", "maintenance/status", _monitor(pb.StatusRequest, status)),
+    ("Maintenance/Alarm", "maintenance/alarm", _monitor(pb.AlarmRequest, alarm)),
+    ("Maintenance/Defragment", "maintenance/defragment", _admin(pb.DefragmentRequest, defragment)),
     ("Maintenance/Snapshot", "maintenance/snapshot",
-     Method(pb.SnapshotRequest, SnapshotStream, True)),
+     _admin(pb.SnapshotRequest, SnapshotStream, True)),
+    ("Auth/Authenticate", "auth/authenticate", _open(pb.AuthenticateRequest, authenticate)),
 )  # fmt: skip
 GRPC_METHODS = {f"/etcdserverpb.{name}".encode(): method for name, _, method in _METHODS}
 _SERVICES = (
-    ("v3lockpb.Lock/Lock", "lock/lock", Method(pb.LockRequest, partial(Session, locks.lock))),
+    ("v3lockpb.Lock/Lock", "lock/lock", _write(pb.LockRequest, partial(Session, locks.lock))),
     ("v3lockpb.Lock/Unlock", "lock/unlock",
-     Method(pb.UnlockRequest, partial(Session, locks.unlock))),
+     _write(pb.UnlockRequest, partial(Session, locks.unlock))),
     ("v3electionpb.Election/Campaign", "election/campaign",
-     Method(pb.CampaignRequest, partial(Session, locks.campaign))),
+     _write(pb.CampaignRequest, partial(Session, locks.campaign))),
     ("v3electionpb.Election/Proclaim", "election/proclaim",
-     Method(pb.ProclaimRequest, partial(Session, locks.proclaim))),
+     _write(pb.ProclaimRequest, partial(Session, locks.proclaim))),
     ("v3electionpb.Election/Leader", "election/leader",
-     Method(pb.LeaderRequest, partial(Session, locks.leader))),
+     _read(pb.LeaderRequest, partial(Session, locks.leader))),
     ("v3electionpb.Election/Observe", "election/observe",
-     Method(pb.LeaderRequest, partial(Session, locks.observe), has_many_responses=True)),
+     _read(pb.LeaderRequest, partial(Session, locks.observe), has_many_responses=True)),
     ("v3electionpb.Election/Resign", "election/resign",
-     Method(pb.ResignRequest, partial(Session, locks.resign))),
-    ("grpc.health.v1.Health/Check", "", Method(pb.HealthCheckRequest, probes.check)),
+     _write(pb.ResignRequest, partial(Session, locks.resign))),
+    ("grpc.health.v1.Health/Check", "", _open(pb.HealthCheckRequest, probes.check)),
     ("grpc.health.v1.Health/Watch", "",
-     Method(pb.HealthCheckRequest, partial(Session, probes.watch), has_many_responses=True)),
+     _open(pb.HealthCheckRequest, partial(Session, probes.watch), has_many_responses=True)),
 )  # fmt: skip
 GRPC_SERVICES = {f"/{name}".encode(): method for name, _, method in _SERVICES}
 JSON_METHODS = {path: method for _, paths, method in _METHODS + _SERVICES for path in paths.split()}
 
 _INSTEAD = {
-    "auth": "clients authenticate with TLS certificates, which [security] configures",
+    "auth": "users are listed in [users] of the node file",
     "memberadd": "use `concur admin add`",
     "memberremove": "use `concur admin remove`",
     "memberupdate": "use `concur admin move`",

@@ -7,9 +7,11 @@ from typing import TYPE_CHECKING, Any, ClassVar, Protocol
 
 from concur.serve.etcd.errors import NO_LEADER, TIMED_OUT, Error
 from concur.serve.etcd.flow import Flow
+from concur.serve.net.certificates import peer_names
 
 if TYPE_CHECKING:
     from concur.serve.etcd.gateway import Gateway
+    from concur.serve.users.table import User
 
 WRITE_BYTES = 1 << 20
 """The most that a connection writes in one turn."""
@@ -62,13 +64,15 @@ class Stream(Protocol):
 class Call(ABC):
     """One invocation of a method. Nothing is sent once it is no longer `open`."""
 
-    __slots__ = ("connection", "open", "requires_leader", "stream")
+    __slots__ = ("connection", "open", "requires_leader", "stream", "token", "user")
     codec: ClassVar[Codec]
 
     def __init__(self, connection: "Connection", requires_leader: bool) -> None:
         self.connection, self.requires_leader = connection, requires_leader
         self.open = True
         self.stream: Stream | None = None
+        self.token = b""
+        self.user: User | None = None
 
     @abstractmethod
     def send(self, pieces: Sequence[bytes]) -> None:
@@ -119,6 +123,7 @@ class Connection(asyncio.Protocol, ABC):
         self.flow = Flow(self)
         self.draining: dict[Call, Callable[[], None]] = {}
         self.paused = False
+        self.certificate_names = frozenset() if gateway.users is None else peer_names(transport)
 
     @abstractmethod
     def write(self) -> None:

@@ -21,11 +21,13 @@ class Code(IntEnum):
     UNIMPLEMENTED = 12
     INTERNAL = 13
     UNAVAILABLE = 14
+    UNAUTHENTICATED = 16
 
     @property
     def http_status(self) -> int:
         """The status that stands for this code in the JSON gateway."""
-        return {3: 400, 5: 404, 7: 403, 8: 429, 9: 412, 11: 400, 12: 501, 14: 503}.get(self, 500)
+        known = {3: 400, 5: 404, 7: 403, 8: 429, 9: 412, 11: 400, 12: 501, 14: 503, 16: 401}
+        return known.get(self, 500)
 
 
 class Error(NamedTuple):
@@ -55,6 +57,12 @@ NO_LEADER = _etcd(Code.UNAVAILABLE, "no leader")
 TIMED_OUT = _etcd(Code.UNAVAILABLE, "request timed out")
 """The request may have been executed, or may still be."""
 STOPPED = _etcd(Code.UNAVAILABLE, "server stopped")
+AUTH_NOT_ENABLED = _etcd(Code.FAILED_PRECONDITION, "authentication is not enabled")
+AUTH_FAILED = _etcd(Code.INVALID_ARGUMENT, "authentication failed, invalid user ID or password")
+NO_USER = _etcd(Code.INVALID_ARGUMENT, "user name is empty")
+INVALID_TOKEN = _etcd(Code.UNAUTHENTICATED, "invalid auth token")
+PERMISSION_DENIED = _etcd(Code.PERMISSION_DENIED, "permission denied")
+USER_CHANGED = Error(Code.UNAVAILABLE, "concur: the user was changed or removed")
 INTERNAL = Error(Code.INTERNAL, "concur: internal error, outcome unknown; see the node's log")
 
 _CODES = {

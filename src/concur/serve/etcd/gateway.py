@@ -30,6 +30,7 @@ from concur.serve.pipeline.batching import Pipeline, Request
 from concur.serve.replica.announcements import Announcements
 from concur.serve.replica.majority import Majority
 from concur.serve.system.environment import env
+from concur.serve.users.etcd_port import EtcdUsers
 
 log = get_logger("concur.serve")
 
@@ -64,6 +65,7 @@ class Gateway:
         self.replica = LocalReplica(
             state, self.pipeline, limits, self.announcements.subscribe, has_failed
         )
+        self.users = None if server.users is None else EtcdUsers(server.users, self)
         self.slicer = Slicer(self._on_failed_job)
         self.watches = WatchHub(self)
         self.connections: dict[Connection, None] = {}
@@ -95,12 +97,12 @@ class Gateway:
 
     def invoke(self, call: Call, method: Method, request: Any) -> None:
         """Run a unary call."""
-        if self._admits(call):
+        if self._admits(call, method, request):
             self.guarded(call, method.handler, self, call, request)
 
     def open_stream(self, call: Call, method: Method) -> bool:
         """Start a streaming call, and return whether it was admitted."""
-        if self._admits(call):
+        if self._admits(call, method, None):
             self.attach(call, method.handler(self, call))
         return call.open
 
@@ -113,9 +115,11 @@ class Gateway:
         if call.stream is not None:
             self.guarded(call, call.stream.on_request, request)
 
-    def _admits(self, call: Call) -> bool:
+    def _admits(self, call: Call, method: Method, request: Any) -> bool:
         self.counters["calls"] += 1
-        if self.replica.has_failed():
+        if self.users is not None and (error := self.users.refusal(call, method.role_of(request))):
+            call.finish(error)
+        elif self.replica.has_failed():
             call.finish(errors.STOPPED)
         elif call.requires_leader and self._leaderless:
             call.finish(errors.NO_LEADER)

@@ -177,6 +177,8 @@ class GrpcConnection(Connection):
         method = GRPC_METHODS.get(path) or GRPC_SERVICES.get(path)
         call = GrpcCall(self, event.stream_id, method, headers.get(b"hasleader") == b"true")
         self.calls[call.id] = call
+        if self.gateway.users is not None:
+            call.token = headers.get(b"token") or headers.get(b"authorization", b"")
         if not headers.get(b"content-type", b"").startswith(b"application/grpc"):
             call.close()
             self._refuse_plain_request(call.id)

@@ -104,6 +104,7 @@ class HttpConnection(Http1Connection, Connection):
     def handle(self, head: h11.Request, body: bytes) -> None:
         headers = dict(head.headers)
         call = self._call = JsonCall(self, headers.get(b"grpc-metadata-hasleader") == b"true")
+        call.token = headers.get(b"authorization", b"")
         path, _, query = head.target.decode("ascii").partition("?")
         prefix, _, rest = path.lstrip("/").partition("/")
         method = JSON_METHODS.get(rest) if prefix in ("v3", "v3beta") else None

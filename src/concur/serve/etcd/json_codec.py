@@ -25,6 +25,7 @@ DEPTH_MAX = 100
 """Nested messages, as in protobuf's parser."""
 
 _INTEGER = re.compile(r"-?[0-9]{1,20}")
+_SURROGATE = re.compile(r"[\ud800-\udfff]")
 _SPACE = re.compile(r"[ \t\r\n]*")
 _encode = msgspec.json.Encoder().encode
 
@@ -113,6 +114,10 @@ def _fill(message: Any, value: Any, where: str, depth: int) -> None:
 
 
 def _scalar(field: Any, value: Any) -> Any:
+    if field.type == field.TYPE_STRING:
+        if type(value) is str and not _SURROGATE.search(value):
+            return value
+        raise invalid(f"{field.name}: expected a string")  # not shown: it may be a password
     if field.type == field.TYPE_BOOL:
         if type(value) is bool:
             return value

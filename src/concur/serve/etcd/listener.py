@@ -20,7 +20,7 @@ from concur.serve.interfaces import Core
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.net.resolve import bindable
 from concur.serve.net.sockets import keep_alive, set_options
-from concur.serve.net.tls import on_bad_certificate, server_context
+from concur.serve.net.tls import on_bad_certificate, server_context, users_context
 from concur.serve.replica.announcements import SUBSCRIBE, Announcements
 
 log = get_logger("concur.serve")
@@ -49,7 +49,8 @@ class EtcdServer(ClientUrls):
         """Serve until `opened` closes. Raises BadInput."""
         config, loop = self.server.config, asyncio.get_running_loop()
         self.clients_max = min(clients_max, self.limits.connections_max)
-        tls = server_context(*files) if (files := config.tls_files()) else None
+        make_context = server_context if self.server.users is None else users_context
+        tls = make_context(*files) if (files := config.tls_files()) else None
         if tls:  # gRPC offers only h2, and a client that offers both wants JSON
             tls.set_alpn_protocols(["http/1.1", "h2"])
         announce, failed = partial(Announcements, self), self.server.host.failed

@@ -98,7 +98,7 @@ async def settle(
         group.read(known, founds)
     async with AsyncExitStack() as stack:
         while unsure := [g for g in groups if g.own.values and g.own.basis < Basis.FIXED]:
-            reports = await ask_all(others, config.tls_files()) or known
+            reports = await ask_all(others, config.tls_files(), config.login()) or known
             why = max(group.choose(reports, voters, env.monotonic() < until_s) for group in unsure)
             listens = bool(situation.unconfirmed)  # since an earlier round
             situation.unconfirmed = "" if mute else why
@@ -286,7 +286,9 @@ class Agreement(Service):
     async def _ask(self, peer: str, process: bytes) -> None:
         server = self.server
         with suppress(NoAnswer, KeyError):  # KeyError: it has just been removed
-            report = await ask(server.nodes[peer], Question(), server.transport.client_tls)
+            report = await ask(
+                server.nodes[peer], Question(), server.transport.client_tls, server.transport.login
+            )
             if report.node == peer and (record := report.record_for(server.config)):
                 self.earlier[peer] = record
                 self._lease_conflicts[peer] = self._lease_conflict(report)

@@ -97,7 +97,9 @@ class Newcomer:
         async def collect(address: str, name: str) -> None:
             optional = name in situation.left_out and name not in self._callers
             try:
-                report = await ask(address, question, self.transport.client_tls)
+                report = await ask(
+                    address, question, self.transport.client_tls, self.transport.login
+                )
             except NoAnswer as error:
                 if not optional:
                     missing.append(f"{name} at {address} ({error})".removeprefix(" at "))
@@ -196,7 +198,7 @@ class Newcomer:
                 await self.transport.listen(address)
                 self._listening.add(address)
         try:
-            there = await ask(address, Question(), self.transport.client_tls)
+            there = await ask(address, Question(), self.transport.client_tls, self.transport.login)
         except NoAnswer:
             return bound
         if there.node == config.node and there.token != self.report.token:

@@ -123,12 +123,32 @@ def check_security(first: NodeConfig) -> None:
     for config in (first, *first.others()):
         security, tls = config.security, bool(config.tls_files())
         password, token = map(config.secret, (security.password_file, security.token_file))
+        config.login()
         for server, address, secret, needs in (
             ("peers", first.peers_address, True, "mutual TLS"),
             ("listen.redis", config.listen.redis, password, "TLS and a password_file"),
             ("listen.etcd", config.listen.etcd, True, "mutual TLS"),
             ("admin", config.listen.admin, token, "TLS and a token_file"),
         ):
+            if config.users is not None:
+                secret, needs = True, "TLS"
             if address:
-                guarded, insecure = tls and bool(secret), security.insecure
+                guarded = tls and bool(secret)
+                insecure = security.is_insecure(server.removeprefix("listen."))
                 check_exposure(address, guarded, server=server, needs=needs, insecure=insecure)
+
+
+def password_warnings(config: NodeConfig, addresses: dict[str, str]) -> Iterator[str]:
+    """Yield one line for each of a group's listeners that its `password_file` does not cover."""
+    security = config.security
+    who = "any certificate of the authority" if security.certificate else "any client"
+    for name, address in addresses.items():
+        if not security.password_file or name == "redis" or (name == "peers" and config.group):
+            continue
+        access = f"{who} can read and change all data there"
+        if name == "admin":
+            access = "it takes the token, and on loopback shows status and metrics without it"
+        yield (
+            f"the password does not cover the listener {name} at {address}: {access}; [users] "
+            "covers every listener"
+        )

@@ -207,7 +207,8 @@ async def _find_namesake(server: "Server", stored: Stored) -> str:
         addresses.discard(stored.with_config(config).nodes.get(config.node, ""))
     for address in sorted(addresses):
         with suppress(NoAnswer):
-            there = await ask(address, Question(), client_context(*files) if files else None)
+            tls = client_context(*files) if files else None
+            there = await ask(address, Question(), tls, config.login())
             same = (there.cluster, there.node, there.token) == (config.cluster, config.node, "")
             if same and len({there.book.id, stored.book.id} - {""}) < 2:
                 return address
@@ -223,7 +224,7 @@ async def _with_later_move(server: "Server", stored: Stored) -> Stored:
     if config.listen.peers or nodes.get(config.node) in (None, config.nodes[config.node]):
         return stored
     others = (at for name, at in nodes.items() if name != config.node)
-    for report in await ask_all(others, config.tls_files()):
+    for report in await ask_all(others, config.tls_files(), config.login()):
         if report.book.id == stored.book.id != "":
             own = {name: e for name, e in report.book.entries.items() if name == config.node}
             stored = replace(stored, book=stored.book.merged(own))

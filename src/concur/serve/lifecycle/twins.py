@@ -23,7 +23,9 @@ async def look_for_twins(server: Member, seed: Seed) -> None:
         for name, address in nodes.items():
             id = ""
             with suppress(NoAnswer):
-                report = await ask(address, Question(), server.transport.client_tls)
+                report = await ask(
+                    address, Question(), server.transport.client_tls, server.transport.login
+                )
                 id = report.book.id if report.cluster == config.cluster else ""
             if seed_of(id) == seed_of(own) and id < own:  # it begins with the time of founding
                 server.peers.consult(twin=f"{name} at {address}")

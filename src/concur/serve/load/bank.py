@@ -171,11 +171,13 @@ async def _delete(transaction: AsyncTransaction, accounts: list[str]) -> None:
 
 
 def connector(where: str, node: str | None = None) -> Connect:
-    """Return a function that connects to `where`. A node's file lends its name and certificate."""
+    """Return a function that connects to `where`. A node's file lends its name and credential."""
     if Path(where).is_file() and (node is not None or read_any(where).tls_files()):
         config = read_own(where, node)
         if tls := config.tls_files():
             return partial(AsyncClient.connect, where, tls=tls, name=config.node)
+    if Path(where).is_file() and (login := read_any(where).login()):
+        return partial(AsyncClient.connect, where, name=login.name, password=login.password)
     return partial(AsyncClient.connect, where)
 
 

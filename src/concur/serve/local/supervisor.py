@@ -165,7 +165,8 @@ class Cluster:
         async with asyncio.TaskGroup() as group:
             for config in self.configs:
                 listen, security = config.listen, config.security
-                if listen.redis and not (security.password_file or security.certificate):
+                is_guarded = security.password_file or config.users is not None
+                if listen.redis and not (is_guarded or security.certificate):
                     group.create_task(wait_for_read(listen.redis))
                 else:
                     group.create_task(wait_for_ready(listen.admin, bool(security.certificate)))

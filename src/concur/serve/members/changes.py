@@ -192,7 +192,8 @@ class Changes:
             if error.errno != errno.EADDRINUSE:
                 return
             with suppress(NoAnswer):
-                if (await ask(address, Question(), server.transport.client_tls)).node == name:
+                tls, login = server.transport.client_tls, server.transport.login
+                if (await ask(address, Question(), tls, login)).node == name:
                     return
             raise DefiniteError(
                 f"{address} is in use, and not by {name} as its peer address; choose a free port"

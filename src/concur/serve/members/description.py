@@ -6,10 +6,12 @@ it, which programs rely on, but not if a bare host:port does, whichever protocol
 """
 
 import asyncio
+import base64
 import inspect
 import re
 import ssl
 import sys
+import urllib.error
 import urllib.request
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
@@ -26,7 +28,7 @@ from concur._internal.loggers import get_logger
 from concur._internal.paths import FilePath, path_text
 from concur._internal.threads import in_thread
 from concur.base import Protocol
-from concur.errors import BadInput
+from concur.errors import AccessDenied, BadInput
 from concur.features import FIRST, QUOTAS
 from concur.machines import Machine
 from concur.machines import machine as machine_named
@@ -38,13 +40,14 @@ from concur.serve.lifecycle.conditions import Copy
 from concur.serve.lifecycle.settings import Basis, Settings, changes, configured, difference
 from concur.serve.members.book import Book, Name
 from concur.serve.net.frames import Hello
-from concur.serve.net.query import NoAnswer, query
+from concur.serve.net.login import Credentials
+from concur.serve.net.query import Denied, NoAnswer, query
 from concur.serve.net.tls import client_context, verifying_context
 from concur.serve.system.paths import expand
 
 log = get_logger("concur.serve")
 
-TlsFiles = tuple[FilePath, FilePath, FilePath]
+TlsFiles = tuple[FilePath | None, FilePath | None, FilePath]
 Where = FilePath | Iterable[str]
 
 STATUS_S_MAX = 10.0
@@ -208,9 +211,11 @@ class Question(msgspec.Struct, frozen=True):
     ordinary: bool = False
 
 
-async def ask(address: str, question: Question, tls: ssl.SSLContext | None) -> Report:
+async def ask(
+    address: str, question: Question, tls: ssl.SSLContext | None, login: Credentials | None = None
+) -> Report:
     """Return the report of the node at the peer address `address`. Raises NoAnswer."""
-    body, names = await query(address, encode(question), tls)
+    body, names = await query(address, encode(question), tls, login)
     try:
         report: Report = decode(body, Report)
     except BadInput as error:
@@ -220,33 +225,38 @@ async def ask(address: str, question: Question, tls: ssl.SSLContext | None) -> R
     return report
 
 
-async def ask_all(addresses: Iterable[str], tls: TlsFiles | None) -> list[Report]:
+async def ask_all(
+    addresses: Iterable[str], tls: TlsFiles | None, login: Credentials | None = None
+) -> list[Report]:
     """Return the reports of those nodes that answer."""
     context = client_context(*tls) if tls else None
-    asked = (ask(address, Question(), context) for address in addresses)
+    asked = (ask(address, Question(), context, login) for address in addresses)
     return [r for r in await asyncio.gather(*asked, return_exceptions=True) if type(r) is Report]
 
 
 async def discover(
-    where: Where, tls: TlsFiles | None = None, token: str | None = None
+    where: Where,
+    tls: TlsFiles | None = None,
+    token: str | None = None,
+    login: Credentials | None = None,
 ) -> Description:
     """Like `describe`, but `where` may also list peer addresses or admin URLs; one suffices.
 
-    Raises BadInput, or its subclass `NoNodeAnswers`.
+    Raises BadInput, or its subclasses `NoNodeAnswers` and `AccessDenied`.
     """
     if isinstance(where, str | PathLike | bytes) or not isinstance(where, Iterable):
         try:
-            found = await in_thread(describe, where, tls, token)
+            found = await in_thread(describe, where, tls, token, login)
         except NoNodeAnswers as error:
             if _is_url(where):
                 raise
             try:  # host:port may be either kind of address
-                return await discover([str(where)], tls, token)
+                return await discover([str(where)], tls, token, login)
             except NoNodeAnswers as other:
                 raise NoNodeAnswers(f"{error}; as a peer address, {other}") from None
         if isinstance(found, Configured) and found.is_unconfirmed:
             with suppress(NoNodeAnswers):  # the handshake then refuses nodes with other values
-                running = await discover(found.nodes, tls)
+                running = await discover(found.nodes, tls, None, login)
                 if running.cluster == found.cluster:
                     return replace(found, settings=running.settings)
         return found
@@ -258,17 +268,19 @@ async def discover(
         if not _is_url(address):
             check_address(address, "address")
     context = client_context(*tls) if tls else None
-    reasons = []
+    reasons: list[str] = []
+    denials: list[str] = []
 
     async def describe_one(address: str) -> Description | None:
         try:
             if _is_url(address):
-                return await in_thread(describe, address, tls, token)
-            report = await ask(address, Question(), context)
+                return await in_thread(describe, address, tls, token, login)
+            report = await ask(address, Question(), context, login)
             if report.token:
                 raise NoAnswer(f"{report.node} is waiting to found or join a cluster")
-        except (NoAnswer, NoNodeAnswers) as error:
-            reasons.append(str(error) if _is_url(address) else f"{address}: {error}")
+        except (NoAnswer, NoNodeAnswers, AccessDenied) as error:
+            found = denials if isinstance(error, Denied | AccessDenied) else reasons
+            found.append(str(error) if _is_url(address) else f"{address}: {error}")
             return None
         book = report.book
         return Received(
@@ -285,6 +297,8 @@ async def discover(
     finally:
         for pending in tasks:
             pending.cancel()
+    if denials:
+        raise AccessDenied(min(denials))
     raise NoNodeAnswers(f"no node answers: {'; '.join(sorted(reasons))}")
 
 
@@ -299,23 +313,31 @@ def _check_credentials(tls: TlsFiles | None, token: str | None) -> None:
         raise BadInput(f"tls={tls!r}, expected the paths (certificate, key, authority)")
 
 
-def describe(where: FilePath, tls: TlsFiles | None = None, token: str | None = None) -> Description:
+def describe(
+    where: FilePath,
+    tls: TlsFiles | None = None,
+    token: str | None = None,
+    login: Credentials | None = None,
+) -> Description:
     """Return the description of the cluster at `where`. Raises BadInput.
 
     `where` is a node's admin address (http://host:port or https://...), its configuration file, or
     the directory of `concur up --dir`. For a protected address, `token` is the content of the
     node's `token_file`, and the last item of `tls` is the authority that signed its certificate.
+    A user gives its password in `login` instead of a token.
     """
     if not isinstance(where, str | PathLike):
         raise BadInput(f"{where!r}: {EXPECTED}")
     _check_credentials(tls, token)
     text = path_text(where)
     if isinstance(where, str) and re.fullmatch(r"[^/]+:[0-9]+", where) and not Path(where).exists():
-        return Received(*astuple(describe(f"http://{where}", tls, token)))
+        return Received(*astuple(describe(f"http://{where}", tls, token, login)))
     if _is_url(text):
         request = urllib.request.Request(f"{text.rstrip('/')}/status")
         if token:  # do not forward the token if the server redirects
             request.add_unredirected_header("Authorization", f"Bearer {token.strip()}")
+        elif login and login.password:
+            request.add_unredirected_header("Authorization", basic(login.name, login.password))
         context = None
         if text.startswith("https://"):
             context = client_context(*tls) if tls else verifying_context(None)
@@ -323,6 +345,11 @@ def describe(where: FilePath, tls: TlsFiles | None = None, token: str | None = N
             with urllib.request.urlopen(request, timeout=STATUS_S_MAX, context=context) as response:
                 return decode_status(response.read(ANSWER_BYTES_MAX), text)
         except (OSError, ValueError, HTTPException) as error:  # ValueError: an invalid token
+            if isinstance(error, urllib.error.HTTPError) and error.code in (401, 403):
+                raise AccessDenied(
+                    f"{text}: {error.reason}, expected the node's token=, or the name= and "
+                    "password= of a user who may read"
+                ) from None
             reason = "not HTTP" if type(error) is BadStatusLine else getattr(error, "reason", error)
             raise NoNodeAnswers(f"{text}: {reason}, expected the admin address of a node") from None
     path = expand(text)
@@ -336,6 +363,12 @@ def describe(where: FilePath, tls: TlsFiles | None = None, token: str | None = N
         founders=config.founders, path=str(found.absolute()),
         is_unconfirmed=":" in config.protocol or bool(Settings.of(config._protocol()).values),
     )  # fmt: skip
+
+
+def basic(name: str, password: str) -> str:
+    """Return the value of the header `Authorization` for a user's password."""
+    pair = f"{name}:{password}".encode("utf-8", "surrogateescape")
+    return f"Basic {base64.b64encode(pair).decode()}"
 
 
 def decode_status(data: bytes, where: str) -> Description:

@@ -43,6 +43,11 @@ def _end_s(certificate: Any) -> float:
     return ssl.cert_time_to_seconds(certificate["notAfter"])
 
 
+def peer_names(transport: Any) -> frozenset[str]:
+    """Return the names in the verified certificate of a connection's other side, if it has one."""
+    return certificate_names(transport.get_extra_info("peercert"))
+
+
 def certificate_names(certificate: "dict[str, Any] | None") -> frozenset[str]:
     """Return the names in a verified certificate, as returned by `ssl.SSLSocket.getpeercert`."""
     if not certificate:

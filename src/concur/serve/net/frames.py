@@ -45,6 +45,17 @@ class Control(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
     """The base class of messages on route 0, which are encoded like `["Ping", ...]`."""
 
 
+class Login(msgspec.Struct, frozen=True, array_like=True):
+    """Who the caller claims to be (`concur.serve.net.login`). A `nonce` offers a password.
+
+    `group` is the replica group that a client will use.
+    """
+
+    name: str
+    nonce: bytes = b""
+    group: str | None = None
+
+
 class Hello(Control, frozen=True, tag="concur"):
     """The first frame from each side. Its tag is a magic string, and every version starts this way.
 
@@ -65,16 +76,38 @@ class Hello(Control, frozen=True, tag="concur"):
     release: str = ""
     level: int = 0
     interleaves: bool = False
+    login: Login | None = None
 
 
 class Refused(Control, frozen=True):
     """The last frame to a peer that was rejected, with the reason.
 
     If the peer's `Hello` was valid and had credentials, `hello` lets the peer judge as well.
+    `is_denial` says that the reason is the peer's credential or role.
     """
 
     why: str
     hello: Hello | None = None
+    is_denial: bool = False
+
+
+class Challenge(Control, frozen=True):
+    """Asks the sender of a `Login` to prove its password."""
+
+    nonce: bytes
+
+
+class Proof(Control, frozen=True):
+    """The reply to a `Challenge`."""
+
+    proof: bytes
+
+
+class Admitted(Control, frozen=True):
+    """Accepts a `Login`, with the node's own proof. `role` is that of a user, or ""."""
+
+    proof: bytes
+    role: str
 
 
 class Announce(Control, frozen=True):
@@ -117,6 +150,7 @@ class Query(Control, frozen=True):
     """A first frame in place of `Hello`, which asks for one `Answer` (`concur.serve.net.query`)."""
 
     body: bytes
+    login: Login | None = None
 
 
 class Answer(Control, frozen=True):
@@ -125,7 +159,10 @@ class Answer(Control, frozen=True):
     body: bytes
 
 
-ControlMessage = Hello | Refused | Announce | Urgent | Ping | Pong | Bye | Query | Answer
+ControlMessage = (
+    Hello | Refused | Challenge | Proof | Admitted | Announce | Urgent | Ping | Pong | Bye | Query
+    | Answer
+)  # fmt: skip
 
 
 def decode_control(body: "bytes | memoryview") -> ControlMessage:

@@ -10,7 +10,7 @@ import msgspec
 
 from concur.features import LATEST
 from concur.serve.members.topology import is_numbered
-from concur.serve.net.frames import VERSION, Hello
+from concur.serve.net.frames import VERSION, Hello, Login
 
 HOSTED_MAX = 256
 """The maximum number of node ids that one process may host."""
@@ -25,10 +25,10 @@ class Identity(msgspec.Struct, frozen=True):
     restored: str | None = None
     release: str = ""
 
-    def hello(self, to: str = "", credentials: bytes = b"") -> Hello:
+    def hello(self, to: str = "", credentials: bytes = b"", login: Login | None = None) -> Hello:
         return Hello(
             VERSION, self.cluster, self.hosted, self.process, to, self.restored, credentials,
-            self.release, LATEST, interleaves=True,
+            self.release, LATEST, interleaves=True, login=login,
         )  # fmt: skip
 
 

@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING, Any, cast
 import msgspec
 
 from concur.effects import CONGESTED_NS
-from concur.errors import BadInput
+from concur.errors import AccessDenied, BadInput
 from concur.serve.net.addresses import join_address
 from concur.serve.net.certificates import certificate_names
 from concur.serve.net.client_links import ClientMeter
@@ -41,13 +41,16 @@ from concur.serve.net.frames import (
     FRAGMENT_ROUTE,
     HEADER_BYTES,
     ROUTES_MAX,
+    Admitted,
     Announce,
     Answer,
     Bye,
+    Challenge,
     ControlMessage,
     Hello,
     Ping,
     Pong,
+    Proof,
     Query,
     Reader,
     Refused,
@@ -58,6 +61,7 @@ from concur.serve.net.frames import (
     header,
 )
 from concur.serve.net.handshake import format_ids, other_restore, rejection_reason
+from concur.serve.net.login import UNPROVEN, Grant, Prover, Verifier
 from concur.serve.net.sockets import SECONDS_MAX, Option, keep_alive, set_options
 from concur.serve.net.tls import describe_failure
 from concur.serve.system.environment import env
@@ -130,6 +134,10 @@ class Link(asyncio.Protocol):
         self.timed_out = False
         self.why = ""
         """The reason why the link ended; "" until then."""
+        self.grant = Grant()
+        """What the other side of an incoming link may do."""
+        self.prover = Prover(owner.login) if dialled and owner.login else None
+        self._verifier: Verifier | None = None
         self.ended: asyncio.Future[None] = owner.loop.create_future()
         self._transport: asyncio.Transport = cast(Any, None)
         self._deadline: asyncio.TimerHandle = cast(Any, None)
@@ -306,7 +314,7 @@ class Link(asyncio.Protocol):
                 self._await_bye(chunk)
             return
         self._silent_rounds = 0
-        receive = self.owner.receive
+        receive = self._receive_screened if self.owner.guard else self.owner.receive
         count = 0
         try:
             for route, body in self._reader.feed(chunk):
@@ -318,6 +326,8 @@ class Link(asyncio.Protocol):
                     self._handle_control(decode_control(body))
                 if self._closing:
                     return
+        except AccessDenied as error:
+            self.reject(str(error), is_denial=True)
         except BadInput as error:
             self.reject(str(error) if self.up else "not a Concur handshake")
         finally:
@@ -326,6 +336,13 @@ class Link(asyncio.Protocol):
             counters["bytes received"] += len(chunk)
             if self._reader.partial_bytes != self.partial_bytes:
                 self._set_partial_bytes(self._reader.partial_bytes)
+
+    def _receive_screened(
+        self, group: str, source: str, target: str, path: str, message: "bytes | memoryview"
+    ) -> None:
+        screen = self.grant.screen
+        if screen is None or screen(group, source, path, message):
+            self.owner.receive(group, source, target, path, message)
 
     def _await_bye(self, chunk: bytes) -> None:
         """Look for the peer's Bye after sending ours.
@@ -352,22 +369,15 @@ class Link(asyncio.Protocol):
 
     def _handle_control(self, message: ControlMessage) -> None:
         if isinstance(message, Refused):
-            why = f"rejected by the peer: {message.why[:500]!r}"
-            if self.dialled and message.hello and not self._why_invalid(message.hello):
-                self._vet(message.hello)
-            self.owner.trouble(self, why)
-            self.drop(why)
-        elif isinstance(message, Query) and self.owner.answer and not (self.up or self.dialled):
-            self._write(control(Answer(self.owner.answer(message.body, self._peer_names()))))
-            self._close("answered a query")
+            self._handle_refused(message)
+        elif not self.up and self.dialled:
+            self._handshake_as_caller(message)
         elif not self.up:
-            if not isinstance(message, Hello):
-                raise BadInput(f"{type(message).__name__} before the handshake")
-            self._handle_hello(message)
+            self._handshake_as_node(message)
         elif isinstance(message, Announce):
             self._handle_announce(message)
         elif isinstance(message, Urgent):
-            self.owner.receive(*self._route_of(message), message.message)
+            self._receive_screened(*self._route_of(message), message.message)
         elif isinstance(message, Ping):
             self._pinged = True
             self._send_pong(Pong(message.at))
@@ -380,6 +390,52 @@ class Link(asyncio.Protocol):
         else:
             raise BadInput("received a second Hello")
 
+    def _handle_refused(self, refused: Refused) -> None:
+        why = f"rejected by the peer: {refused.why[:500]!r}"
+        if self.dialled and refused.hello and not self._why_invalid(refused.hello):
+            self._vet(refused.hello)
+        if self.dialled and refused.is_denial:
+            self.owner.denials[self.dialled] = refused.why[:500]
+        self.owner.trouble(self, why)
+        self.drop(why)
+
+    def _handshake_as_caller(self, message: ControlMessage) -> None:
+        if isinstance(message, Hello):
+            self._handle_hello(message)
+        elif isinstance(message, Challenge) and self.prover:
+            self._write(control(self.prover.answer(self._hello(self.dialled), message)))
+        elif isinstance(message, Admitted) and self.prover:
+            self.prover.on_admitted(message)
+        else:
+            raise BadInput(f"{type(message).__name__} before the handshake")
+
+    def _handshake_as_node(self, message: ControlMessage) -> None:
+        guard, verifier = self.owner.guard, self._verifier
+        if isinstance(message, Proof) and verifier:
+            self._admit(verifier.first, verifier.verify(message))
+        elif not isinstance(message, Hello | Query) or verifier:
+            raise BadInput(f"{type(message).__name__} before the handshake")
+        elif guard and message.login and message.login.nonce:
+            self._verifier = Verifier(guard, message)
+            self._write(control(self._verifier.challenge))
+        else:
+            self._admit(message, b"")
+
+    def _admit(self, first: Hello | Query, proof: bytes) -> None:
+        """Handle the caller's first frame. `proof` is b"" unless it has proved a password."""
+        owner = self.owner
+        if owner.guard:
+            self.grant = owner.guard.admit(first, self._peer_names(), bool(proof))
+            if first.login:
+                self._write(control(Admitted(proof, self.grant.role)))
+        if isinstance(first, Hello):
+            self._handle_hello(first)
+        elif owner.answer:
+            self._write(control(Answer(owner.answer(first.body, self._peer_names()))))
+            self._close("answered a query")
+        else:
+            raise BadInput("Query before the handshake")
+
     def _peer_names(self) -> frozenset[str] | None:
         """Return the names in the peer's certificate, or None if they are not verified."""
         if self.owner.verify_names and self._transport.get_extra_info("sslcontext") is not None:
@@ -387,15 +443,18 @@ class Link(asyncio.Protocol):
         return None
 
     def _why_invalid(self, hello: Hello) -> str:
-        identity, names = self.owner.identity, self._peer_names()
-        return rejection_reason(identity, hello, dialled=self.dialled, names=names)
+        if self.prover and not self.prover.trusts:
+            return f"{self.dialled}: {UNPROVEN}"
+        names = None if self.grant.has_password else self._peer_names()
+        return rejection_reason(self.owner.identity, hello, dialled=self.dialled, names=names)
 
     def _vet(self, hello: Hello) -> str:
         why = self.owner.greet(hello)
         return other_restore(self.owner.identity, hello) or why
 
     def _hello(self, peer: str) -> Hello:
-        return self.owner.identity.hello(self.dialled, self.owner.credentials(peer))
+        login = self.prover.login if self.prover else None
+        return self.owner.identity.hello(self.dialled, self.owner.credentials(peer), login)
 
     def _handle_hello(self, hello: Hello) -> None:
         owner = self.owner
@@ -478,11 +537,11 @@ class Link(asyncio.Protocol):
             self._send_pong(Pong(0))
         self._pinged = False
 
-    def reject(self, why: str, hello: Hello | None = None) -> None:
+    def reject(self, why: str, hello: Hello | None = None, is_denial: bool = False) -> None:
         """Send the reason for rejecting the peer, and close the link."""
         self.owner.counters["refused"] += 1
         self.owner.trouble(self, why)
-        self._transport.write(control(Refused(why[: CONTROL_BYTES_MAX // 8], hello)))
+        self._transport.write(control(Refused(why[: CONTROL_BYTES_MAX // 8], hello, is_denial)))
         self._close(why)
 
     def shut_down(self) -> None:

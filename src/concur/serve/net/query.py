@@ -12,7 +12,18 @@ from concur._internal.inputs import ANSWER_BYTES_MAX
 from concur.errors import BadInput, ConcurError
 from concur.serve.net.addresses import split_address
 from concur.serve.net.certificates import certificate_names
-from concur.serve.net.frames import HEADER_BYTES, Answer, Query, control, decode_control
+from concur.serve.net.frames import (
+    HEADER_BYTES,
+    Admitted,
+    Answer,
+    Challenge,
+    ControlMessage,
+    Query,
+    Refused,
+    control,
+    decode_control,
+)
+from concur.serve.net.login import UNPROVEN, Credentials, Prover
 from concur.serve.net.resolve import dial
 
 ANSWER_S_MAX = 2.0
@@ -22,27 +33,27 @@ class NoAnswer(ConcurError):
     """The address gave no answer. The message is the reason."""
 
 
+class Denied(NoAnswer):
+    """The node does not accept the caller's credential."""
+
+
 async def query(
-    address: str, body: bytes, tls: ssl.SSLContext | None
+    address: str, body: bytes, tls: ssl.SSLContext | None, login: Credentials | None = None
 ) -> tuple[bytes, frozenset[str] | None]:
     """Return the answer to `body`, and the names in the peer's certificate (None without TLS).
 
     Raises NoAnswer, or BadInput if the address is malformed.
     """
     host, port = split_address(address)
+    prover = Prover(login) if login else None
     try:
         reader, writer = await dial(asyncio.open_connection, host, port, ANSWER_S_MAX, ssl=tls)
         async with asyncio.timeout(ANSWER_S_MAX):
             try:
                 names = certificate_names(writer.get_extra_info("peercert")) if tls else None
-                writer.write(control(Query(body)))
-                length = int.from_bytes(await reader.readexactly(4), "big")
-                if length > ANSWER_BYTES_MAX:
-                    raise NoAnswer("not the peer port of a node")
-                frame = await reader.readexactly(length)
+                reply = await _exchange(reader, writer, body, prover)
             finally:
                 writer.transport.abort()
-        reply = decode_control(frame[HEADER_BYTES - 4 :])
     except TimeoutError:
         raise NoAnswer(f"no answer within {ANSWER_S_MAX:g} s") from None
     except (EOFError, ConnectionResetError):
@@ -54,6 +65,33 @@ async def query(
     except (OSError, ValueError) as error:  # ValueError: a malformed host name
         number = getattr(error, "errno", None) or 0
         raise NoAnswer(os.strerror(number) if number > 0 else str(error)) from None
+    if isinstance(reply, Refused) and reply.is_denial:
+        raise Denied(f"access denied: {reply.why!r:.500}")
     if not isinstance(reply, Answer):
         raise NoAnswer("runs a version that cannot describe its cluster")
+    if prover and not prover.trusts:
+        raise NoAnswer(UNPROVEN)
     return reply.body, names
+
+
+async def _exchange(
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, body: bytes, prover: Prover | None
+) -> ControlMessage:
+    """Send the query, log in if the node asks for that, and return its reply."""
+    first = Query(body, prover.login if prover else None)
+    writer.write(control(first))
+    reply = await _read(reader)
+    if prover and isinstance(reply, Challenge):
+        writer.write(control(prover.answer(first, reply)))
+        reply = await _read(reader)
+    if prover and isinstance(reply, Admitted):
+        prover.on_admitted(reply)
+        reply = await _read(reader)
+    return reply
+
+
+async def _read(reader: asyncio.StreamReader) -> ControlMessage:
+    length = int.from_bytes(await reader.readexactly(4), "big")
+    if length > ANSWER_BYTES_MAX:
+        raise NoAnswer("not the peer port of a node")
+    return decode_control((await reader.readexactly(length))[HEADER_BYTES - 4 :])

@@ -4,7 +4,8 @@ Peers use mutual TLS: each presents a certificate signed by the cluster's certif
 Addresses change, so a certificate does not name a host. It names every id that its owner claims in
 the handshake (`concur.serve.net.handshake`), as a DNS name or URI in the subject alternative name,
 or as the common name. The Redis and admin endpoints present the node's certificate and authenticate
-clients by password or token.
+clients by password or token. With `[users]`, every port verifies a client's certificate if it
+presents one, and otherwise needs a password.
 
 `ssl.create_default_context` is not used with a cluster's authority: it checks host names, and from
 Python 3.13 on it rejects an authority created by plain `openssl req -x509`.
@@ -33,6 +34,8 @@ _SETTINGS = (
     "options", "sslobject_class",
 )  # fmt: skip
 """What a renewed context takes over."""
+
+LISTENERS = ("peers", "redis", "admin", "etcd")
 
 C = TypeVar("C", bound=ssl.SSLContext)
 
@@ -146,6 +149,13 @@ def server_context(certificate: str | Path, key: str | Path, authority: str | Pa
     return _context(ssl.PROTOCOL_TLS_SERVER, certificate, key, authority)
 
 
+def users_context(certificate: str | Path, key: str | Path, authority: str | Path) -> Renewing:
+    """Like `server_context`, but a client may present no certificate. Raises BadInput."""
+    context: Renewing = server_context(certificate, key, authority)
+    context.verify_mode = ssl.CERT_OPTIONAL
+    return context
+
+
 def listener_context(certificate: str | Path, key: str | Path, *authority: str | Path) -> Renewing:
     """Return a context for an endpoint whose clients present no certificate. Raises BadInput.
 
@@ -170,11 +180,16 @@ def verifying_context(
     return context
 
 
-def client_context(certificate: FilePath, key: FilePath, authority: FilePath) -> Any:
+def client_context(certificate: FilePath | None, key: FilePath | None, authority: FilePath) -> Any:
     """Return a mutual-TLS context for dialling peers. Raises BadInput, naming the bad file.
 
-    The context reads the files again when they are renewed.
+    The context reads the files again when they are renewed. A user with a password may give None
+    for both `certificate` and `key`.
     """
+    if certificate is None or key is None:
+        if (certificate, key) != (None, None):
+            raise BadInput("tls: expected both a certificate and its key, or None for both")
+        return verifying_context(path_text(authority))
     return _context(ssl.PROTOCOL_TLS_CLIENT, *map(path_text, (certificate, key, authority)))
 
 
@@ -198,10 +213,12 @@ def check_exposure(
     """
     host, _ = split_address(address, server)
     if not (guarded or insecure or is_loopback(host)):
+        name = server.removeprefix("listen.")
+        way_out = f'["{name}"]' if name in LISTENERS else "true"
         raise BadInput(
             f"{server} at {address}: other machines can reach it, and it lacks {needs}; "
             "configure that, listen on a loopback address such as 127.0.0.1, or, if the network is "
-            "protected otherwise, set insecure = true in [security] or pass --insecure"
+            f"protected otherwise, set insecure = {way_out} in [security] or pass --insecure"
         )
 
 

@@ -35,6 +35,7 @@ from concur.serve.net.dialler import Dialler, Failure
 from concur.serve.net.frames import Hello
 from concur.serve.net.handshake import Identity, format_ids
 from concur.serve.net.links import GOODBYE, Limits, Link
+from concur.serve.net.login import Credentials, Guard
 from concur.serve.net.resolve import resolve
 from concur.serve.net.tls import check_exposure, is_mutual, on_bad_certificate
 from concur.serve.system.environment import env
@@ -124,6 +125,10 @@ class Transport:
         Called as `credentials(id)`. It returns the bytes that the `Hello` to `id` carries.
     refused : callable, optional
         Called as `refused(id)` whenever nothing listens at the address of the dialled peer `id`.
+    login : Credentials, optional
+        What this process presents to the peers that it dials.
+    guard : Guard, optional
+        Decides who may connect, and what they may send. By default, anyone may send anything.
 
     Attributes
     ----------
@@ -131,6 +136,8 @@ class Transport:
         Counts of bytes, frames, links and drops, by name.
     failures : dict
         For each dialled peer without a link, why the last attempt or link has ended.
+    denials : dict
+        For each dialled peer that has refused this process's credential or role, its reason.
     held_topics : set of str
         The topics for which every link counts as congested, so that nodes do not send them.
     """
@@ -152,12 +159,15 @@ class Transport:
     greet: Callable[[Hello], str] = lambda hello: ""
     credentials: Callable[[str], bytes] = lambda id: b""
     refused: Callable[[str], None] = lambda id: None
+    login: Credentials | None = None
+    guard: Guard | None = None
 
     def __post_init__(self) -> None:
         process = env.random_bytes(16)
         self.identity = Identity(self.cluster, self.hosted, process, self.restored, self.release)
         self.counters: Counter[str] = Counter()
         self.failures: dict[str, Failure] = {}
+        self.denials: dict[str, str] = {}
         self.held_topics: set[str] = set()
         self.loop = asyncio.get_running_loop()
         self.dirty: list[Link] = []
@@ -234,6 +244,17 @@ class Transport:
         for link in tuple(self._links_by_id.get(id, ())):
             if link.up:
                 link.reject(why)
+
+    def reject_outdated(self) -> None:
+        """Close the links of users who have been removed or changed."""
+        for link in tuple(self._connections):
+            if link.up and not link.grant.is_current():
+                link.reject("the user was changed or removed")
+
+    def role_at(self, id: str) -> str:
+        """Return the role that the dialled peer `id` has granted, or "" if it sets no limit."""
+        link = self._out.get(id)
+        return link.prover.role if link and link.prover else ""
 
     def send(
         self, group: str, source: str, to: str, path: str, message: bytes, urgent: bool = False
@@ -351,6 +372,7 @@ class Transport:
     def link_up(self, link: Link) -> None:
         """Start using a link. It replaces older ones that may lead to a process that is gone."""
         self.counters["links made"] += 1
+        self.denials.pop(link.dialled, None)
         for id in link.ids:
             for older in tuple(self._links_by_id.get(id, ())):
                 if older.process != link.process or (
@@ -449,6 +471,7 @@ class Transport:
     def _hang_up(self, dialler: Dialler) -> None:
         link = dialler.link
         self.failures.pop(dialler.id, None)
+        self.denials.pop(dialler.id, None)
         dialler.stop()
         if link is not None and link.up:
             link.shut_down()

@@ -19,12 +19,14 @@
 **Authorisation.** A `POST` needs the header `Authorization: Bearer TOKEN` even on loopback, which
 every local program and web page can reach. Beyond loopback, `/metrics` and `/status` need it too.
 A `Host` header must name this endpoint, which defeats DNS rebinding. Every `POST` is logged.
+With `[users]`, all but the probes need the token, or a user's password (`Basic`) or certificate.
 
 **Status codes.** 200: done. 409: rejected; it did not and will not happen. 503: not possible now.
 504: the outcome is unknown; see `/status`. 501: the protocol does not support it.
 """
 
 import asyncio
+import base64
 import hmac
 import secrets
 from collections.abc import Awaitable, Callable
@@ -46,7 +48,7 @@ from concur.serve.backup.capture import open_backup
 from concur.serve.members.book import State
 from concur.serve.members.changes import Unsupported
 from concur.serve.net.addresses import canonical_host, is_loopback, is_numeric, split_address
-from concur.serve.net.tls import check_exposure, listener_context
+from concur.serve.net.tls import check_exposure, listener_context, users_context
 from concur.serve.ops import metrics
 from concur.serve.ops.findings import Finding, why_unready
 from concur.serve.ops.http import Handler, HttpServer, Limits, Request, Response
@@ -54,6 +56,7 @@ from concur.serve.ops.status import health_status
 from concur.serve.ops.switching import checked_order, outcome_of
 from concur.serve.storage import layout
 from concur.serve.system.environment import env
+from concur.serve.users.table import Role, User, Users
 
 if TYPE_CHECKING:
     from concur.serve.server import Server
@@ -68,6 +71,8 @@ POLL_S = 0.02
 
 PROBES = ("/health", "/ready")
 """The paths that load balancers and orchestrators request."""
+FOR_ALL_GROUPS = ("/add", "/move", "/remove")
+"""The paths that change the nodes, which all groups share."""
 
 
 class Admin:
@@ -78,30 +83,35 @@ class Admin:
         self.server = server
         config, changes = server.config, server.changes
         address, security, tls = config.listen.admin, config.security, None
-        if security.certificate:
+        self.users = server.users
+        if self.users is not None and (files := config.tls_files()):
+            tls = users_context(*files)
+        elif security.certificate:
             tls = listener_context(config.path(security.certificate), config.path(security.key))
         self.exposed = not is_loopback(split_address(address, "listen.admin")[0])
         self._token = config.secret(security.token_file)
-        guarded, needs = tls is not None and bool(self._token), "TLS and a token_file"
-        check_exposure(address, guarded, server="admin", needs=needs, insecure=security.insecure)
+        guarded = tls is not None and (bool(self._token) or self.users is not None)
+        needs, insecure = "TLS and a token_file", security.is_insecure("admin")
+        check_exposure(address, guarded, server="admin", needs=needs, insecure=insecure)
         self.readiness, self._tls = server.health.readiness, tls
         self.http = HttpServer(self.handle, limits, tls)
         self.http.budget = server.budget
-        self._routes: dict[str, tuple[str, bool, Handler]] = {
-            # path: (method, whether it needs the token, handler)
-            "/health": ("GET", False, self.health),
-            "/ready": ("GET", False, self.ready),
-            "/metrics": ("GET", self.exposed, self.metrics),
-            "/status": ("GET", self.exposed, self.status),
-            "/snapshot": ("POST", True, self.snapshot),
-            "/backup": ("POST", True, self.backup),
-            "/leader": ("POST", True, self.leader),
-            "/members": ("POST", True, self.members),
-            "/switch": ("POST", True, self.switch),
-            "/add": ("POST", True, partial(self._change, changes.add, ["node", "address"])),
-            "/move": ("POST", True, partial(self._change, changes.move, ["node", "address"])),
-            "/remove": ("POST", True, partial(self._change, changes.remove, ["node"])),
-            "/limits": ("POST", True, self.limits),
+        move = partial(self._change, changes.move, ["node", "address"])
+        self.routes: dict[str, tuple[str, Role, Handler]] = {
+            # path: (method, the role that it needs, handler)
+            "/health": ("GET", Role.ANYONE, self.health),
+            "/ready": ("GET", Role.ANYONE, self.ready),
+            "/metrics": ("GET", Role.MONITOR, self.metrics),
+            "/status": ("GET", Role.READ, self.status),
+            "/snapshot": ("POST", Role.ADMIN, self.snapshot),
+            "/backup": ("POST", Role.ADMIN, self.backup),
+            "/leader": ("POST", Role.ADMIN, self.leader),
+            "/members": ("POST", Role.ADMIN, self.members),
+            "/switch": ("POST", Role.ADMIN, self.switch),
+            "/add": ("POST", Role.ADMIN, self.add),
+            "/move": ("POST", Role.ADMIN, move),
+            "/remove": ("POST", Role.ADMIN, partial(self._change, changes.remove, ["node"])),
+            "/limits": ("POST", Role.ADMIN, self.limits),
         }
 
     # --- start and stop ---------------------------------------------------------------------------
@@ -128,23 +138,45 @@ class Admin:
         return await self._route(request)
 
     async def _route(self, request: Request) -> Response:
-        route = self._routes.get(request.path)
+        route = self.routes.get(request.path)
         if route is None:
-            return Response.error(404, f"unknown path, expected one of {', '.join(self._routes)}")
-        method, guarded, handler = route
+            return Response.error(404, f"unknown path, expected one of {', '.join(self.routes)}")
+        method, needed, handler = route
         if request.method != method and (request.method, method) != ("HEAD", "GET"):
             return Response.error(405, f"expected {method} {request.path}", ("Allow", method))
-        if guarded and not self._has_token(request):
-            log.warning("%s %s from %s: wrong token", method, request.path, request.peer)
-            why = "expected the header Authorization: Bearer TOKEN, with the token of this node"
-            return Response.error(401, why, ("WWW-Authenticate", "Bearer"))
+        user = None if self.users is None else _user_of(self.users, request)
+        if refusal := self._refusal(request, needed, user):
+            return refusal
         if method == "GET":
             return await handler(request)
         response = await _command(handler, request)
         query = "".join(f" {name}={value}"[:80] for name, value in request.query.items())
         query = query if query.isprintable() else f" {query[1:]!r}"
-        log.info("POST %s%s from %s: %d", request.path, query, request.peer, response.status)
+        caller = request.peer if user is None else f"{user.name} at {request.peer}"
+        log.info("POST %s%s from %s: %d", request.path, query, caller, response.status)
         return response
+
+    def _refusal(self, request: Request, needed: Role, user: User | None) -> Response | None:
+        """Return the response that refuses `request`, or None if it is allowed."""
+        shows_status = self.users is None and not self.exposed and needed <= Role.READ
+        if needed is Role.ANYONE or shows_status or self._has_token(request):
+            return None
+        if user is None:
+            wrong = "token" if self.users is None else "credential"
+            log.warning(
+                "%s %s from %s: wrong %s", request.method, request.path, request.peer, wrong
+            )
+            why = "expected the header Authorization: Bearer TOKEN, with the token of this node"
+            if self.users is not None:
+                why += ", or the password or certificate of a user"
+            return Response.error(401, why, ("WWW-Authenticate", "Bearer"))
+        if "origin" in request.headers:  # a browser adds passwords and certificates by itself
+            return Response.error(403, "requests from web pages are not served")
+        groups = (
+            self.server.groups if request.path in FOR_ALL_GROUPS else [self.server.config.group]
+        )
+        why = max(user.refusal(needed, group) for group in groups)
+        return Response.error(403, why) if why else None
 
     def _host_matches(self, request: Request) -> bool:
         """Return whether the request's `Host` header names this endpoint.
@@ -325,6 +357,12 @@ class Admin:
         limits = await store_limits.configure(self.server, request.query)
         return Response.json(200, {"outcome": "ok", **limits})
 
+    async def add(self, request: Request) -> Response:
+        name = request.query.get("node", "")
+        if name and self.users is not None and self.users.uses_name(name):
+            raise BadInput(f"node {name}: a user has that name, and would become a node")
+        return await self._change(self.server.changes.add, ["node", "address"], request)
+
     async def _change(
         self, change: Callable[..., Awaitable[str | None]], arguments: list[str], request: Request
     ) -> Response:
@@ -339,6 +377,18 @@ class Admin:
         """Submit `order`, and respond with `result` once it has succeeded."""
         await outcome_of(self.server, self.server.order(order))
         return Response.json(200, {"outcome": "ok"} | result)
+
+
+def _user_of(users: Users, request: Request) -> User | None:
+    """Return the user whose password the request has or, without any password, its certificate."""
+    scheme, _, encoded = request.headers.get("authorization", "").partition(" ")
+    if scheme.lower() != "basic":
+        return users.with_certificate(request.names)
+    try:
+        name, _, password = base64.b64decode(encoded.strip(), validate=True).partition(b":")
+    except ValueError:
+        return None
+    return users.with_password(name.decode("latin-1"), password)
 
 
 async def _command(handler: Handler, request: Request) -> Response:

@@ -19,6 +19,7 @@ import msgspec
 from concur._internal.loggers import get_logger
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
 from concur.serve.net.budget import Budget
+from concur.serve.net.certificates import peer_names
 from concur.serve.net.http import JSON, Http1Connection
 from concur.serve.net.resolve import bindable
 from concur.serve.system.environment import env
@@ -49,7 +50,8 @@ class Limits(msgspec.Struct, frozen=True):
 class Request(msgspec.Struct, frozen=True):
     """A parsed request. Header names are in lower case, and repeated headers are omitted.
 
-    `local` is the local IP address of the connection, and `peer` is the remote one.
+    `local` is the local IP address of the connection, and `peer` is the remote one. `names`
+    are those in the client's certificate, if it was verified.
     """
 
     method: str
@@ -58,6 +60,7 @@ class Request(msgspec.Struct, frozen=True):
     headers: dict[str, str]
     local: str
     peer: str
+    names: frozenset[str] = frozenset()
 
 
 class Response(msgspec.Struct, frozen=True):
@@ -163,7 +166,8 @@ class Connection(Http1Connection):
             n.decode("ascii"): v.decode("latin-1") for n, v in head.headers if counts[n] == 1
         }
         local, peer = self._address("sockname"), self._address("peername")
-        request = Request(head.method.decode(), target.path, dict(fields), headers, local, peer)
+        method, names = head.method.decode(), peer_names(self.transport)
+        request = Request(method, target.path, dict(fields), headers, local, peer, names)
         self._handler_task = asyncio.create_task(self._run_handler(request))
 
     def _address(self, which: str) -> str:

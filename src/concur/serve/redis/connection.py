@@ -30,6 +30,7 @@ from concur.machines.redis.collections import length_at
 from concur.machines.redis.commands import LONG_COMMANDS_MAX, LONG_KEYS_MAX
 from concur.machines.redis.keyspace import database
 from concur.serve.net.budget import READ_BYTES, SMALL_BYTES
+from concur.serve.net.certificates import peer_names
 from concur.serve.net.sockets import keep_alive, set_options
 from concur.serve.redis.chunks import PIECE_BYTES, Chunks
 from concur.serve.redis.commands import (
@@ -48,6 +49,7 @@ from concur.serve.redis.scripts import Job, needs_job
 from concur.serve.redis.ticks import TIMED, sets_expiry
 from concur.serve.redis.transactions import Deferred, Part, Script, Transaction, exec_reply
 from concur.serve.redis.waiters import Waiter
+from concur.serve.users.table import Role, User
 
 if TYPE_CHECKING:
     from concur.serve.redis.gateway import Gateway
@@ -94,10 +96,10 @@ class RespConnection:
         "_gateway", "_has_unparsed", "_inbox", "_outbox", "_parser", "_reading_reviews",
         "_transport", "authenticated", "awaits_room", "backlog", "blocked", "bodies", "busy",
         "bytes", "bytes_taken", "closing", "congested", "db", "failure", "half_closed",
-        "has_written", "held", "id", "is_pipelined", "job", "keys", "known", "known_taken", "name",
-        "paused", "protocol", "readonly", "replies", "resuming", "since_ms", "stalled",
-        "subscribed", "timed", "transaction", "waiter", "waiting", "wants_room", "watching",
-        "writes",
+        "has_written", "held", "id", "is_pipelined", "job", "keys", "known", "known_taken",
+        "may_write", "name", "paused", "protocol", "readonly", "replies", "resuming", "since_ms",
+        "stalled", "subscribed", "timed", "transaction", "user", "waiter", "waiting", "wants_room",
+        "watching", "writes",
     )  # fmt: skip
 
     def __init__(self, gateway: "Gateway", transport: Any = None) -> None:
@@ -107,7 +109,9 @@ class RespConnection:
         self.id = 0
         self.name = b""
         self.protocol = 0  # 0 is RESP2, 1 is RESP3
-        self.authenticated = gateway.password is None
+        self.authenticated = gateway.password is None and gateway.users is None
+        self.user: User | None = None
+        self.may_write = self.authenticated  # the fast paths for GET and SET check only this
         self._parser = Parser(
             gateway.limits.request if self.authenticated else PRE_AUTH_LIMITS, self._reject_large
         )
@@ -158,7 +162,7 @@ class RespConnection:
             return
         self._transport.set_write_buffer_limits(high=self._gateway.limits.output_low_bytes)
         set_options(self._transport.get_extra_info("socket"), KEEP_ALIVE)
-        self._start_auth_timer()
+        self._start_authentication()
 
     def data_received(self, data: bytes) -> None:
         if self.closing:
@@ -225,7 +229,7 @@ class RespConnection:
         This fast path covers most requests. It is equivalent to `_handle_request` followed by
         `advance`, but skips the limits, none of which can be near.
         """
-        if not self.authenticated or self.transaction is not None or self.db or self.subscribed:
+        if not self.may_write or self.transaction is not None or self.db or self.subscribed:
             return False
         if self.failure is not None or self._gateway.is_holding or self.readonly:
             return False
@@ -246,7 +250,7 @@ class RespConnection:
 
     def _handle_pipeline(self, data: bytes) -> bool:
         """Like `_handle_simple`, for `data` that holds up to `_FEW` such requests."""
-        if not self.authenticated or self.transaction is not None or self.db or self.subscribed:
+        if not self.may_write or self.transaction is not None or self.db or self.subscribed:
             return False
         found: Any = None if self.readonly else self._parser.parse_pipeline(data)
         if found is None or len(found) > 2 * _FEW:
@@ -274,6 +278,8 @@ class RespConnection:
             self.reject(unknown(args))
         elif len(args) != entry.arity and (entry.arity > 0 or len(args) < -entry.arity):
             self._reject_arity(entry.name)
+        elif self.user is not None and (why := self._refusal(self.user, entry, args)):
+            self.reject(why)
         elif self.subscribed and not self.protocol and entry.name not in WHILE_SUBSCRIBED:
             self.reject(
                 f"ERR Can't execute '{entry.name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / "
@@ -291,6 +297,10 @@ class RespConnection:
             self.reject(NOAUTH)
         may_be_full = len(self.replies) > _FEW or (self.readonly and self.known > _SMALL)
         return self.stalled or (may_be_full and self._must_pause())
+
+    def _refusal(self, user: User, entry: CommandSpec | LocalCommand, args: list[bytes]) -> str:
+        assert self._gateway.users is not None
+        return self._gateway.users.refusal(user, entry, args)
 
     def _reject_arity(self, name: str) -> None:
         message = wrong_arity(name.encode())
@@ -727,7 +737,10 @@ class RespConnection:
         self.closing = True
         self._transport.abort()
 
-    def _start_auth_timer(self) -> None:
+    def _start_authentication(self) -> None:
+        users = self._gateway.users
+        if users is not None and (user := users.with_certificate(peer_names(self._transport))):
+            self.authenticate(user)
         if not self.authenticated:
             self._gateway.later(self._gateway.limits.stranger_s, self._on_auth_timeout)
 
@@ -735,8 +748,11 @@ class RespConnection:
         if not self.authenticated and not self._transport.is_closing():
             self.abort()
 
-    def authenticate(self) -> None:
-        self.authenticated = True
+    def authenticate(self, user: User | None = None) -> None:
+        if user != self.user:
+            self._gateway.pubsub.forget(self)  # they must not outlast the user who subscribed
+        self.authenticated, self.user = True, user
+        self.may_write = user is None or user.role >= Role.WRITE
         self._parser.limits = self._gateway.limits.request
 
     def reset(self) -> None:
@@ -746,10 +762,11 @@ class RespConnection:
         self.db = self.protocol = 0
         self.readonly = False
         self.name = b""
-        self.authenticated = self._gateway.password is None
+        self.authenticated = self._gateway.password is None and self._gateway.users is None
+        self.user, self.may_write = None, self.authenticated
         if not self.authenticated:
             self._parser.limits = PRE_AUTH_LIMITS
-            self._start_auth_timer()
+            self._start_authentication()
 
     @property
     def gateway(self) -> "Gateway":

@@ -35,6 +35,7 @@ from concur.serve.redis.scripts import ScriptRunner
 from concur.serve.redis.sentinel import Sentinel
 from concur.serve.redis.ticks import tick
 from concur.serve.redis.waiters import Attempt, Waiters
+from concur.serve.users.redis_port import RedisUsers
 
 MACHINE = Batch(Redis())
 """The state machine that a cluster behind a gateway must replicate."""
@@ -131,6 +132,8 @@ class Gateway(Pipeline):
         self.info = info
         self.clock_ms = clock_ms
         self.password = password
+        self.users: RedisUsers | None = None
+        """Replaces `password` if the node has `[users]`."""
         self.limits = limits
         self.log = log
         self.budget = budget or Budget(limits.held_bytes_max, soon, later, log)

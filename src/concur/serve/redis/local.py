@@ -19,6 +19,7 @@ from concur.machines import Redis
 from concur.machines.base import INT_MAX
 from concur.machines.redis import commands as m
 from concur.machines.redis.globs import glob
+from concur.machines.redis.keyspace import database, key_counts
 from concur.machines.redis.transactions import digest
 from concur.messages import encode
 from concur.serve.redis import (
@@ -53,6 +54,9 @@ WATCHED_BYTES_MAX = 1 << 20
 
 CHANNEL_PATTERN_LENGTH_MAX = 256
 """Maximum bytes in a pattern of PSUBSCRIBE, with which every message's channel is compared."""
+
+READER_SCRIPTS_MAX = 10_000
+"""Maximum number of cached scripts up to which SCRIPT LOAD needs only the role read."""
 
 CLIENTS_LISTED_MAX = 10_000
 """Maximum number of connections in the reply to CLIENT LIST, which is built in one step."""
@@ -106,7 +110,7 @@ def _auth(conn: "RespConnection", args: list[bytes]) -> bytes:
     if len(args) > 3:
         raise CommandError(SYNTAX)
     _reject_in_transaction(conn, args)
-    if conn.gateway.password is None and len(args) == 2:
+    if conn.gateway.password is None and conn.gateway.users is None and len(args) == 2:
         raise CommandError(
             "ERR AUTH <password> called without any password configured for the default user. "
             "Are you sure your configuration is correct?"
@@ -117,6 +121,11 @@ def _auth(conn: "RespConnection", args: list[bytes]) -> bytes:
 
 def _log_in(conn: "RespConnection", user: bytes, password: bytes) -> None:
     """Authenticate the connection, comparing user and password in constant time."""
+    if conn.gateway.users is not None:
+        if (found := conn.gateway.users.with_password(user, password)) is None:
+            raise CommandError(WRONG_PASSWORD)
+        conn.authenticate(found)
+        return
     expected = conn.gateway.password
     right = hmac.compare_digest(user, b"default")
     if expected is not None:  # compare with the bytes of the password file
@@ -212,13 +221,14 @@ def _listed_clients(conn: "RespConnection", args: list[bytes]) -> list["RespConn
 
 def _describe_client(conn: "RespConnection") -> str:
     t, gateway = conn.transaction, conn.gateway
+    user = "default" if conn.user is None else conn.user.name
     patterns = len(gateway.pubsub.patterns.by_connection.get(conn, ()))
     return (
         f"id={conn.id} addr={conn.address('peername')} laddr={conn.address('sockname')} "
         f"name={conn.name.decode()} age={(gateway.clock_ms() - conn.since_ms) // 1000} "
         f"flags={'P' if conn.subscribed else 'x' if t else 'N'} db={conn.db} "
         f"sub={conn.subscribed - patterns} psub={patterns} multi={len(t.parts) if t else -1} "
-        f"tot-mem={conn.held} user=default resp={conn.protocol + 2}\n"
+        f"tot-mem={conn.held} user={user} resp={conn.protocol + 2}\n"
     )
 
 
@@ -331,6 +341,7 @@ def _eval(by_sha: bool, read_only: bool, conn: "RespConnection", args: list[byte
         raise CommandError("ERR Number of keys can't be greater than number of args")
     sha, source = (args[1].lower(), None) if by_sha else (_sha(args[1]), args[1])
     keys, arguments = args[3 : 3 + count], args[3 + count :]
+    read_only |= conn.user is not None and not conn.may_write
     conn.run_script(Script(sha, source, keys, arguments, conn.db, read_only), sum(map(len, args)))
     return b""
 
@@ -338,6 +349,8 @@ def _eval(by_sha: bool, read_only: bool, conn: "RespConnection", args: list[byte
 def _script(conn: "RespConnection", args: list[bytes]) -> bytes:
     word = args[1].upper()
     if word == b"LOAD" and len(args) == 3:
+        if conn.user is not None and not conn.may_write:
+            _check_room_for_script(conn)
         conn.run_script(Script(_sha(args[2]), args[2], load=True), sum(map(len, args)))
     elif word == b"EXISTS" and len(args) > 2:
         shas = tuple(sha[:41].lower() for sha in args[2:])
@@ -356,6 +369,14 @@ def _script(conn: "RespConnection", args: list[bytes]) -> bytes:
     else:
         raise _unknown_subcommand(args)
     return b""
+
+
+def _check_room_for_script(conn: "RespConnection") -> None:
+    """Keep a user who may only read from filling the store with scripts."""
+    if key_counts(database(conn.gateway.state(), m.SCRIPTS))[0] >= READER_SCRIPTS_MAX:
+        raise CommandError(
+            f"NOPERM {READER_SCRIPTS_MAX} scripts are cached; more need the role write"
+        )
 
 
 def _sha(source: bytes) -> bytes:

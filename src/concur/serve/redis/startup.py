@@ -28,6 +28,7 @@ from concur.serve.redis.ticks import RedisPreamble, expires_keys
 from concur.serve.replica.majority import Majority
 from concur.serve.replica.subscribers import Subscribers
 from concur.serve.system.fd_limits import files_max
+from concur.serve.users.redis_port import RedisUsers
 
 log = get_logger("concur.serve")
 
@@ -84,6 +85,8 @@ def make_redis(server: Backend, clients_max: int, follow: Callable[[], bool]) ->
         follow=follow,
         budget=server.budget,
     )
+    if server.users is not None:
+        gateway.users = RedisUsers(server.users, config.group, gateway.connections)
     gateway.takes_long = lambda: (
         server.upgrades.level >= QUOTAS
         and any(

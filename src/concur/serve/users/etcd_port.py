@@ -1,0 +1,71 @@
+"""Authenticate etcd's clients, by a token or a certificate, and check their calls.
+
+A token is the user's name and a keyed hash of it. So every node accepts it, also after a restart,
+until the user's password changes.
+"""
+
+import hmac
+from typing import TYPE_CHECKING, Any
+
+from concur.serve.etcd import errors
+from concur.serve.etcd.calls import Call
+from concur.serve.etcd.errors import Error, Rejected
+from concur.serve.etcd.schema import pb
+from concur.serve.users.table import Role, User, Users
+
+if TYPE_CHECKING:
+    from concur.serve.etcd.gateway import Gateway
+
+
+class EtcdUsers:
+    """Admits the calls of one gateway."""
+
+    def __init__(self, users: Users, gateway: "Gateway") -> None:
+        self._users, self._gateway = users, gateway
+        self._cluster, self._group = gateway.server.config.cluster, gateway.server.config.group
+        users.on_change.append(self._end_outdated)
+
+    def log_in(self, name: str, password: str) -> str:
+        """Return the token of the user `name`. Raises Rejected."""
+        user = self._users.with_password(name, password.encode())
+        if user is None:
+            raise Rejected(errors.AUTH_FAILED)
+        return self._token_of(user)
+
+    def _token_of(self, user: User) -> str:
+        text = f"etcd token\0{self._cluster}\0{user.name}".encode()
+        return f"{user.name}.{hmac.digest(user.password, text, 'sha256').hex()}"
+
+    def _with_token(self, token: bytes) -> User | None:
+        user = self._users.named(token.rpartition(b".")[0].decode("latin-1"))
+        if user and user.password and hmac.compare_digest(token, self._token_of(user).encode()):
+            return user
+        return None
+
+    def refusal(self, call: Call, needed: Role | None) -> Error | None:
+        """Return the error that ends `call`, or None if it is admitted. Sets `call.user`."""
+        if needed is Role.ANYONE:
+            return None
+        if call.token:
+            user, unknown = self._with_token(call.token), errors.INVALID_TOKEN
+        else:
+            user = self._users.with_certificate(call.connection.certificate_names)
+            unknown = errors.NO_USER
+        if user is None:
+            return unknown
+        call.user = user
+        return errors.PERMISSION_DENIED if user.refusal(needed, self._group) else None
+
+    def _end_outdated(self) -> None:
+        """End watches and other lasting calls. Clients retry them, and are then checked again."""
+        for call in list(self._gateway.streams):
+            if call.user is not None and not self._users.is_current(call.user):
+                call.finish(errors.USER_CHANGED)
+
+
+def authenticate(gateway: "Gateway", call: Call, request: Any) -> None:
+    """Serve the method `Authenticate`."""
+    if gateway.users is None:
+        raise Rejected(errors.AUTH_NOT_ENABLED)
+    token = gateway.users.log_in(request.name, request.password)
+    gateway.reply(call, pb.AuthenticateResponse(token=token), gateway.revision)

@@ -1,0 +1,153 @@
+"""Decide who may use a node's peer port, and what a user's client may send there.
+
+A *node* proves the peer password or, with TLS, has a certificate with the name of a node. A *user*
+has one id, which begins with its name. A *stranger* has any other certificate of the authority. It
+may be a node that is about to join, so it gets the cluster's description, and nothing else.
+"""
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Protocol
+
+from concur.errors import AccessDenied
+from concur.messages import decode
+from concur.serve.config import NodeConfig
+from concur.serve.interfaces import Core
+from concur.serve.members import book
+from concur.serve.members.description import Question
+from concur.serve.members.gossip import Directory
+from concur.serve.members.roles import codec_of
+from concur.serve.net.frames import Hello, Query
+from concur.serve.net.login import Grant
+from concur.serve.replica.direct import DIRECT_SUFFIX
+from concur.serve.users import requests
+from concur.serve.users.table import Role, User, Users
+
+NO_CREDENTIAL = (
+    "the cluster has users; a client needs name= with password= or a certificate, and a node "
+    "needs its certificate or the peer_password_file"
+)
+WRONG_PASSWORD = "wrong name or password"
+
+
+class Process(Protocol):
+    """The first group of a node, whether it is starting or running."""
+
+    config: NodeConfig
+    directory: Directory
+
+    @property
+    def groups(self) -> Mapping[str, Core]: ...
+
+
+class PeerGuard:
+    """The `Guard` of a transport. Without `users`, it admits everyone, and only answers logins.
+
+    A node that `is_waiting` holds no data that a link could reach. It accepts the links of
+    strangers, because they may be members that its node file does not list.
+    """
+
+    def __init__(self, server: Process, users: Users | None, is_waiting: bool) -> None:
+        self._server, self._users, self._is_waiting = server, users, is_waiting
+        login = server.config.login()
+        self._peer_password = login.secret if login else b""
+        self._codecs = {name: codec_of(group.protocol) for name, group in server.groups.items()}
+
+    def _user_named(self, name: str) -> User | None:
+        if self._users is None or name in self._server.directory.nodes:
+            return None
+        return self._users.named(name)
+
+    def password_of(self, name: str) -> bytes:
+        user = self._user_named(name)
+        return self._peer_password if user is None else user.password
+
+    def admit(self, first: Hello | Query, names: frozenset[str] | None, proven: bool) -> Grant:
+        users, login = self._users, first.login
+        if users is None:
+            return Grant()
+        if login and login.nonce:
+            if not proven:
+                raise AccessDenied(WRONG_PASSWORD)
+            user = self._user_named(login.name)
+            return Grant() if user is None else self._admit_user(users, user, first, True)
+        if not names:
+            raise AccessDenied(NO_CREDENTIAL)
+        if not names.isdisjoint(self._server.directory.nodes):
+            return Grant()
+        if user := users.with_certificate(names):
+            return self._admit_user(users, user, first, False)
+        return self._admit_stranger(first, names)
+
+    def _admit_stranger(self, first: Hello | Query, names: frozenset[str]) -> Grant:
+        if isinstance(first, Query):
+            question: Question = decode(first.body, Question)
+            if not question.seed and (question.report is None or question.report.node in names):
+                return Grant()
+        elif self._is_waiting:
+            return Grant()
+        elif first.hosted and first.hosted[0] in names & self._server.directory.book.entries.keys():
+            return Grant(screen=lambda *frame: False)  # a removed node learns that from the book
+        raise AccessDenied(
+            "the certificate names no node, and not exactly one user; add it to [users], or for a "
+            "new node run concur admin add"
+        )
+
+    def _admit_user(
+        self, users: Users, user: User, first: Hello | Query, has_password: bool
+    ) -> Grant:
+        if isinstance(first, Hello):
+            _check_hello(first, user.name if has_password else user.certificate)
+        elif decode(first.body, Question) != Question():
+            raise AccessDenied(f"{user.name} is a user, but its query is that of a node")
+        group = first.login.group if first.login else None
+        self._require(user, Role.READ, min(user.groups) if group is None else group)
+        if group is not None:
+            self._require_checkable(user, group)
+        screen, is_current = partial(self._screen, user), partial(users.is_current, user)
+        return Grant(str(user.role), screen, is_current, has_password)
+
+    def _require(self, user: User, needed: Role, group: str) -> None:
+        if why := user.refusal(needed, group):
+            raise AccessDenied(why)
+
+    def _require_checkable(self, user: User, group: str) -> None:
+        server = self._server.groups[group]
+        if user.role < Role.ADMIN and not requests.can_check(server.protocol):
+            raise AccessDenied(
+                f"user {user.name} has the role {user.role}, which a node cannot enforce on the "
+                f"Python clients of {server.protocol.label}; give it the role admin, or use a "
+                "Redis or etcd port"
+            )
+
+    def _screen(
+        self, user: User, route: str, source: str, path: str, data: "bytes | memoryview"
+    ) -> bool:
+        """Return whether to pass a frame of `user` on. Raises AccessDenied or BadInput."""
+        if route == book.ROUTE:
+            if decode(bytes(data), book.Gossip).book is not None:
+                raise AccessDenied(f"{user.name} is a user, but sent the address book of a node")
+            return True
+        group = route.removesuffix(DIRECT_SUFFIX)
+        self._require(user, Role.READ, group)
+        if group != route or user.role is Role.ADMIN:  # a replica answers only reads directly
+            return True
+        self._require_checkable(user, group)
+        if path or "/" in source:  # a child node would skip its parent's checks
+            self._require(user, Role.ADMIN, group)
+        server, message = self._server.groups[group], self._codecs[group].decode(bytes(data))
+        demand = requests.demand_of(server.upgrades.machine, source, message)
+        self._require(user, demand.role, group)
+        if demand.now_ms > server.clock.now_ms() + requests.AHEAD_MS_MAX[user.role]:
+            server.transport.counters["dropped: time ahead"] += 1  # the client sends it again
+            return False
+        return True
+
+
+def _check_hello(hello: Hello, name: str) -> None:
+    """Raise AccessDenied unless `hello` is that of a client called `name`."""
+    is_client = len(hello.hosted) == 1 and not hello.credentials
+    if not (is_client and hello.hosted[0].startswith(f"{name}:")):
+        raise AccessDenied(
+            f"the credential is that of a user, expected a client with name={name!r}"
+        )

@@ -1,0 +1,67 @@
+"""Authenticate Redis clients, and check their commands."""
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from concur.serve.redis.commands import CommandError, CommandSpec
+from concur.serve.users.table import Role, User, Users
+
+if TYPE_CHECKING:
+    from concur.serve.redis.connection import RespConnection
+    from concur.serve.redis.local import LocalCommand
+
+_LOCAL = {
+    Role.ANYONE: "auth hello quit reset",
+    Role.MONITOR: "ping echo select time role info command client config|get sentinel "
+    "readonly readwrite",
+    Role.READ: "multi exec discard watch unwatch wait "
+    "eval evalsha eval_ro evalsha_ro script|exists script|load "
+    "subscribe psubscribe unsubscribe punsubscribe pubsub",
+    Role.WRITE: "publish script client|list",
+    Role.ADMIN: "config",
+}
+LOCAL_ROLES = {name.encode(): role for role, names in _LOCAL.items() for name in names.split()}
+"""By command, or by `command|subcommand`, which takes precedence. A transaction's commands are
+checked as they are queued. The script of a user who may not write runs as with EVAL_RO.
+"""
+
+
+def role_of(entry: "CommandSpec | LocalCommand", args: list[bytes]) -> Role | None:
+    """Return the role that the request `args` needs, or None if its command has none."""
+    if isinstance(entry, CommandSpec):
+        return Role.WRITE if entry.writes else Role.READ
+    name = entry.name.encode()
+    subcommand = args[1][:32].lower() if len(args) > 1 else b""
+    return LOCAL_ROLES.get(name + b"|" + subcommand, LOCAL_ROLES.get(name))
+
+
+class RedisUsers:
+    """Admits the connections and commands of the gateway of `group`."""
+
+    def __init__(
+        self, users: Users, group: str, connections: "Mapping[int, RespConnection]"
+    ) -> None:
+        self._users, self._group, self._connections = users, group, connections
+        users.on_change.append(self._close_outdated)
+
+    def with_password(self, name: bytes, password: bytes) -> User | None:
+        """Return the user with this password. Raises CommandError if it lacks the group."""
+        user = self._users.with_password(name.decode("latin-1"), password)
+        if user and (why := user.refusal(Role.MONITOR, self._group)):
+            raise CommandError(f"NOPERM {why}")
+        return user
+
+    def with_certificate(self, names: frozenset[str]) -> User | None:
+        """Return the user of this group whom a certificate with `names` identifies."""
+        user = self._users.with_certificate(names)
+        return user if user and self._group in user.groups else None
+
+    def refusal(self, user: User, entry: "CommandSpec | LocalCommand", args: list[bytes]) -> str:
+        """Return Redis's error if `user` may not send the request `args`, or else ""."""
+        why = user.refusal(role_of(entry, args), self._group)
+        return why and f"NOPERM no permissions to run the '{entry.name}' command: {why}"
+
+    def _close_outdated(self) -> None:
+        for connection in list(self._connections.values()):
+            if connection.user is not None and not self._users.is_current(connection.user):
+                connection.abort()
