@@ -8,6 +8,7 @@ cdef class Gateway(Pipeline):
     cdef public bint is_holding
     cdef bint _reserved
     cdef public object budget
+    cdef set _large_writers
 
     cdef _keys_for(self, Lane lane)
     @cython.locals(connection=RespConnection, bodies=list, keys=list, count=Py_ssize_t)
@@ -20,3 +21,4 @@ cdef class Gateway(Pipeline):
     cdef _put_back(self, PendingBatch batch, missing)
     @cython.locals(connection=RespConnection)
     cdef list _defer_large(self, PendingBatch batch, list results)
+    cdef _end_large_writes(self, PendingBatch batch)

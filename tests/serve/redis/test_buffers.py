@@ -2,6 +2,7 @@
 
 import pytest
 
+from concur.effects import Definite
 from concur.serve.net.budget import READ_BYTES, STALLED_TICKS
 from concur.serve.redis import Limits
 from tests.serve.redis.gateways import Client, Rig, request
@@ -99,6 +100,23 @@ def test_uploads_that_exceed_the_budget_together_take_turns() -> None:
     assert upload(rig, sending) <= 16 * MB
     assert [client.received() for client in sending] == [b"+OK\r\n"] * 16
     assert (log, rig.gateway.held) == ([], 0)
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_small_write_passes_large_ones_that_wait_for_the_cluster(fails: bool) -> None:
+    rig, _ = limited(64 * MB)
+    large, small = [rig.client() for _ in range(4)], rig.client()
+    for client in large:
+        client.send(request("set", "k", VALUE * 5))
+    small.send(request("set", "small", "1"))
+    while rig.soon or (len(rig.submitted) < 2 and rig.later):
+        rig.fire_timers()
+        rig.turn()
+    assert [len(body) > MB for body, _ in rig.submitted] == [True, False]
+    if fails:
+        rig.fail(Definite("no leader"))
+    rig.run()
+    assert [client.received() for client in (*large[1:], small)] == [b"+OK\r\n"] * 4
 
 
 def test_stalled_uploads_lose_their_turns_and_are_closed_to_make_room() -> None:

@@ -36,6 +36,8 @@ log = get_logger("concur.serve")
 
 TICK_S = 0.05
 """Interval of the checks for a lost leader, and for a state that came in a snapshot."""
+BUDGET_PER_BATCH = 64
+"""A batch has at most this share of the memory budget, since the log and the links copy it."""
 FULL = 0.99
 """The share of the store's size limit at which the alarm NOSPACE is raised."""
 
@@ -55,7 +57,8 @@ class Gateway:
         self.loop = asyncio.get_running_loop()
         self.pipeline = Pipeline(
             server.upgrades.submitter().submit, server.upgrades, self.loop.call_soon,
-            self.loop.call_later, limits.batch_keys_max, limits.batch_bytes_max,
+            self.loop.call_later, limits.batch_keys_max,
+            min(limits.batch_bytes_max, self.budget.limit // BUDGET_PER_BATCH),
         )  # fmt: skip
 
         def state() -> State:

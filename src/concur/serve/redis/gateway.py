@@ -45,6 +45,11 @@ LARGE_STORE_KEYS = 1 << 15
 it copies about eight pages of memory.
 """
 
+IN_FLIGHT_SHARE = 16
+"""Large writes wait while those in flight fill this share of the memory budget. The log and the
+links copy them several times, and small writes would queue behind them at the leader.
+"""
+
 Segment = tuple[RespConnection, list[bytes], list[int], list[Reply | bytes]]
 """One connection's share of a batch: connection, commands, key counts and reply functions."""
 
@@ -160,6 +165,8 @@ class Gateway(Pipeline):
         self.is_holding = False
         """Whether `outage` keeps the requests of clients back."""
         self._reserved = False  # scripts have reserved keys, as this batch of writes is filled
+        self._large_writers: set[RespConnection] = set()  # with large writes in flight
+        self._next_writers: list[RespConnection] = []  # those that wait for them
         self.outage = Outage(self)
         self.sentinel = Sentinel()
         self.statistics = Statistics(self)
@@ -247,6 +254,8 @@ class Gateway(Pipeline):
             pass  # it queues again when the reservation ends
         elif diverts and any(map(self._may_grow, connection.bodies)):
             self.slowed.join(connection)
+        elif connection.bytes > SMALL_BYTES and connection.writes and not self._starts(connection):
+            self._next_writers.append(connection)
         else:
             batch.timed |= connection.writes and connection.timed
             before = connection.bytes
@@ -257,9 +266,25 @@ class Gateway(Pipeline):
             batch.shares.append((connection, bodies, keys, replies))
             batch.bodies += bodies
 
+    def _starts(self, writer: RespConnection) -> bool:
+        """Return whether the large writes of `writer` may be sent now, and if so, note them."""
+        in_flight = sum([each.bytes_taken for each in self._large_writers])
+        if writer is not self._own and in_flight > self.budget.limit // IN_FLIGHT_SHARE:
+            return False
+        self._large_writers.add(writer)
+        return True
+
+    def _end_large_writes(self, batch: PendingBatch) -> None:
+        self._large_writers -= {share[0] for share in batch.shares}
+        writers, self._next_writers = self._next_writers, []
+        for writer in writers:
+            self.writes.join(writer)
+
     # --- outcomes --------------------------------------------------------------------------------
 
     def _deliver(self, batch: PendingBatch, results: list[bytes]) -> None:
+        if self._large_writers:
+            self._end_large_writes(batch)
         if batch.lane is self.reads and self.budget.is_tight:
             results = self._defer_large(batch, results)
         if results and len(results[-1]) > LONG_BYTES:
@@ -327,6 +352,7 @@ class Gateway(Pipeline):
             connection.deliver(b"")
 
     def _fail(self, batch: PendingBatch, outcome: Outcome) -> None:
+        self._end_large_writes(batch)
         if type(outcome) is Indefinite:
             _report_pops(batch.shares)
         failure = _failure_reply(outcome, batch.lane is not self.reads)
