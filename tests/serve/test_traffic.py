@@ -28,7 +28,7 @@ async def until_filled(node):
 
 @pytest.mark.parametrize(
     ("count", "clients", "seconds"),
-    [(1, 2 * len(CLIENTS), 0), pytest.param(3, 80, 120, marks=pytest.mark.long)],
+    [(1, 2 * len(CLIENTS), 0), *[pytest.param(n, 80, 120, marks=pytest.mark.long) for n in (1, 3)]],
 )
 def test_no_node_exits_and_a_small_client_is_served_throughout(tmp_path, count, clients, seconds):
     completed, seed = Counter(), 1
