@@ -27,6 +27,7 @@ from concur.parts.transfer import SNAPSHOT_BYTES_MAX, Snapshots
 from concur.serve.storage.disk import PIECE_BYTES, Damaged
 from concur.serve.storage.fields import encode_record
 from concur.serve.storage.store import Store
+from concur.serve.system import allocators
 from concur.serve.system.environment import env
 
 _log = get_logger("concur.serve")
@@ -77,7 +78,7 @@ async def make_room(
         await asyncio.sleep(POLL_S)
         if replica.incoming is None or replica.incoming.total <= EARLY_BYTES:
             continue
-        if is_crowded(replica.incoming.total):
+        if is_short := is_crowded(replica.incoming.total):
             while store.versions.holders or (store.saver.has_jobs and not store.saver.error):
                 await asyncio.sleep(POLL_S)
             try:
@@ -87,6 +88,8 @@ async def make_room(
         replica.limit_fetch(SNAPSHOT_BYTES_MAX)
         while replica.incoming is not None:
             await asyncio.sleep(POLL_S)
+            if is_short:
+                allocators.trim()  # the log, each decoded chunk, and at last the old state
 
 
 async def evict_logs(store: Store, replica: Node[Any]) -> None:

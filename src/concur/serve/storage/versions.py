@@ -62,7 +62,7 @@ class OldVersions:
         """
         if (now_s := env.monotonic()) < self._rest_until_s:
             return
-        used = env.memory_in_use(limit // 2) + reserved
+        used = env.memory_in_use(limit) + reserved
         self._rest_until_s = now_s + REST_FACTOR * (env.monotonic() - now_s)
         self._first = since_s, used_before, written_before = self._first or (now_s, used, written)
         free, grown = limit - limit // MARGIN_SHARE - used, used - used_before

@@ -1,45 +1,59 @@
-"""Ask the allocators of glibc and CPython how much freed memory they keep for reuse.
+"""Ask the allocators of glibc and CPython how much memory they use and keep.
 
-An allocator that does not tell counts as keeping nothing, which errs on the side of caution.
+An allocator that does not tell counts for nothing.
 """
 
 import ctypes
 import re
+import sys
 from functools import cache
 from typing import Any
 
 _REPORT_BYTES = 64 << 10
+_USED_LINE = re.compile(rb"in allocated blocks *= *([\d,]+)")
 _FREE_LINES = re.compile(rb"(?:in available blocks|unused pools \* \d+ bytes) *= *([\d,]+)")
+_MALLINFO = "arena ordblks smblks hblks hblkhd usmblks fsmblks uordblks fordblks keepcost"
 
 
 class _MallocInfo(ctypes.Structure):
-    """glibc's `struct mallinfo2`, in which `free` is `fordblks`."""
+    """glibc's `struct mallinfo2`."""
 
-    _fields_ = (("_", ctypes.c_size_t * 8), ("free", ctypes.c_size_t), ("top", ctypes.c_size_t))
-
-
-def reusable_bytes() -> int:
-    """Return the bytes that are free within both allocators. Linux only."""
-    mallinfo = _function("mallinfo2", _MallocInfo)
-    return (mallinfo().free if mallinfo else 0) + _free_small_blocks()
+    _fields_ = tuple([(name, ctypes.c_size_t) for name in _MALLINFO.split()])
 
 
-def _free_small_blocks() -> int:
-    """Read the report of `sys._debugmallocstats`, which itself can only print it."""
+def used_and_free() -> tuple[int, int]:
+    """Return the bytes that are allocated, and those that are kept for reuse."""
+    mallinfo, report = _function("mallinfo2", _MallocInfo), _small_blocks_report()
+    info = mallinfo() if mallinfo else _MallocInfo()
+    used = info.uordblks + info.hblkhd + _total(_USED_LINE.findall(report))
+    return used, info.fordblks + _total(_FREE_LINES.findall(report))
+
+
+def trim() -> None:
+    """Give the C library's free pages back to the system. Python's allocator cannot reuse them."""
+    if malloc_trim := _function("malloc_trim", ctypes.c_int):
+        malloc_trim(ctypes.c_size_t(0))
+
+
+def _total(numbers: list[bytes]) -> int:
+    return sum([int(number.replace(b",", b"")) for number in numbers])
+
+
+def _small_blocks_report() -> bytes:
+    """Return the report of `sys._debugmallocstats`, which itself can only print it."""
     write_report = _function("_PyObject_DebugMallocStats", ctypes.c_int)
     report = ctypes.create_string_buffer(_REPORT_BYTES)
     opened = _function("fmemopen", ctypes.c_void_p)
-    if not (write_report and (file := opened(report, ctypes.c_size_t(_REPORT_BYTES - 1), b"w"))):
-        return 0
-    write_report(ctypes.c_void_p(file))
-    _function("fclose", ctypes.c_int)(ctypes.c_void_p(file))
-    return sum([int(number.replace(b",", b"")) for number in _FREE_LINES.findall(report.value)])
+    if write_report and (file := opened(report, ctypes.c_size_t(_REPORT_BYTES - 1), b"w")):
+        write_report(ctypes.c_void_p(file))
+        _function("fclose", ctypes.c_int)(ctypes.c_void_p(file))
+    return report.value
 
 
 @cache
 def _function(name: str, result: Any) -> Any:
     """Return a C function of this process that keeps the interpreter's lock, or None."""
-    function = getattr(ctypes.PyDLL(None), name, None)
+    function = getattr(ctypes.PyDLL(None), name, None) if sys.platform == "linux" else None
     if function is not None:
         function.restype = result
     return function

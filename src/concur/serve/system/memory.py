@@ -7,12 +7,13 @@ from contextlib import suppress
 from pathlib import Path
 
 from concur.errors import BadInput
-from concur.serve.system.allocators import reusable_bytes
+from concur.serve.system import allocators
 
 with suppress(ImportError):  # the simulator imports this module, also on Windows
     import resource
 
 OVERRIDE = "CONCUR_MEMORY_BYTES"
+TRIM_SHARE = 8
 
 
 def memory_use() -> tuple[int, int]:
@@ -25,15 +26,21 @@ def memory_use() -> tuple[int, int]:
     return resident * resource.getpagesize(), (total - data) * resource.getpagesize()
 
 
-def memory_in_use(exact_from: int) -> int:
+def memory_in_use(limit: int) -> int:
     """Return the resident bytes, less those that the allocators would reuse; 0 if unknown.
 
-    Counting those takes milliseconds, so it is skipped below `exact_from` resident bytes.
+    Counting those takes milliseconds, so it is skipped below half of `limit`. Near `limit`, free
+    pages are given back to the system.
     """
     if sys.platform != "linux":
         return 0
     resident = memory_use()[0]
-    return resident if resident < exact_from else resident - reusable_bytes()
+    if resident < limit // 2:
+        return resident
+    used, free = allocators.used_and_free()
+    if resident > limit - limit // TRIM_SHARE:
+        allocators.trim()
+    return max(resident - free, used)  # trimmed pages are free, but no longer resident
 
 
 def memory_limit(root: Path = Path("/")) -> tuple[int, str]:
