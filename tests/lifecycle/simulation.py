@@ -191,7 +191,9 @@ class _Worker:
         if call and delay_s:
             self._timer = self._process.call_later(delay_s, self._on_due)
 
-    begin_now = begin
+    def begin_now(self, call, timeout_s):
+        self.begin(call)
+        return True
 
     def _on_due(self):
         self._timer = None

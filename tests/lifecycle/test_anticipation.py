@@ -5,11 +5,14 @@ from contextlib import closing
 import pytest
 
 from concur.serve.net.addresses import split_address
+from concur.serve.storage import syncer
 from tests.lifecycle.clusters import OK, founded, leads
 
 
 def record_runs(host, monkeypatch):
-    """Return a list that receives the commands that `host` applies to its machine."""
+    """Make `host` anticipate any entry. Return a list of the commands that its machine runs."""
+    monkeypatch.setattr(syncer, "ANTICIPATED_BYTES_MIN", 1)
+    monkeypatch.setattr(syncer, "FAST_SYNC_NS", 10**12)
     runs, machine = [], host.process.server.machine
     apply_steps = machine.apply_steps
 

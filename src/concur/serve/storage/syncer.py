@@ -31,6 +31,10 @@ from concur.serve.system.environment import env
 from concur.serve.system.worker import FOREVER
 
 WAIT_S = 0.003
+START_S = 0.0005
+"""How long the loop waits for the thread to start, before it gives up anticipating."""
+ANTICIPATED_BYTES_MIN = 256
+"""A smaller entry runs in about the time that it takes to wait for the thread to start."""
 IN_LINE_S = 0.05
 BUSY_S = 0.01
 """A replica is busy if a sync ends this soon after the previous one."""
@@ -179,10 +183,7 @@ class Syncer(Service):
                     error = None
                     continue
                 wait_s = 0
-            if call is pause or wait_s == FOREVER:
-                self._worker.begin(call)
-            else:
-                self._begin_and_anticipate(call)
+            self._begin(call, is_awaited=wait_s > 0)
             if not self._worker.wait(wait_s):
                 self._running = steps
                 return False
@@ -190,15 +191,17 @@ class Syncer(Service):
         self._slot.isolated = self._is_cut_off
         return True
 
-    def _begin_and_anticipate(self, call: Callable[[], object]) -> None:
+    def _begin(self, call: Callable[[], object], is_awaited: bool) -> None:
+        """Pass `call` to the thread. If the loop would only wait for it, anticipate meanwhile."""
         anticipation = self._anticipation
-        if anticipation is not None and anticipation.is_due():
-            self._worker.begin_now(call)
-            anticipation.run()
+        if anticipation is None:
+            self._worker.begin(call)
+        elif is_awaited and anticipation.size() >= ANTICIPATED_BYTES_MIN:
+            if self._worker.begin_now(call, START_S):
+                anticipation.run()
         else:
             self._worker.begin(call)
-            if anticipation is not None:
-                anticipation.abandon()
+            anticipation.abandon()
 
     def _resume(self, wait_s: float) -> None:
         """Continue the running steps. A failure stops the host, even if the caller catches it."""

@@ -24,9 +24,7 @@ class Worker:
         self._calls: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
         self._ended = threading.Lock()
         self._ended.acquire()
-        self._started = threading.Lock()
-        self._started.acquire()
-        self._wakes = self._reports_start = False
+        self._wakes = False
         threading.Thread(target=self._run, name="concur-sync", daemon=True).start()
 
     def begin(self, call: Callable[[], object] | None) -> None:
@@ -35,11 +33,20 @@ class Worker:
         self._wakes = False
         self._calls.put(call)
 
-    def begin_now(self, call: Callable[[], object]) -> None:
-        """Like `begin`, but return only once the thread runs. It needs the GIL to get that far."""
-        self._reports_start = True
-        self.begin(call)
-        self._started.acquire()
+    def begin_now(self, call: Callable[[], object], timeout_s: float) -> bool:
+        """Like `begin`, and return whether the thread has reached `call` within `timeout_s`.
+
+        The thread needs the GIL for that, so it would be held up by a caller that computes on.
+        """
+        started = threading.Lock()
+        started.acquire()
+
+        def report_and_call() -> None:
+            started.release()
+            call()
+
+        self.begin(report_and_call)
+        return started.acquire(True, timeout_s)
 
     def wait(self, timeout_s: float) -> bool:
         """Return whether the call ends within `timeout_s`, which may be `FOREVER`."""
@@ -50,9 +57,6 @@ class Worker:
 
     def _run(self) -> None:
         while call := self._calls.get():
-            if self._reports_start:
-                self._reports_start = False
-                self._started.release()
             try:
                 call()
             except Exception as error:
