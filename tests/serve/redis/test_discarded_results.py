@@ -9,7 +9,7 @@ import pytest
 from concur.machines import redis as m
 from concur.machines.redis.commands import ELEMENTS_MAX
 from concur.machines.redis.digest import contents
-from concur.serve.redis import MACHINE, lua
+from concur.serve.redis import MACHINE, Limits, lua
 from tests.serve.redis.gateways import Rig, request
 from tests.serve.redis.scripts import evaluating, replies, with_client
 from tests.serve.redis.servers import DEADLINE_S
@@ -92,6 +92,59 @@ def test_a_script_can_catch_the_error_of_a_statement() -> None:
         return {tostring(ok), redis.call('llen', 'list')}
     """
     assert evaluate(Rig(), code) == b"*2\r\n$5\r\nfalse\r\n:1\r\n"
+
+
+QUICK = """
+    redis.call('incr', 'count')
+    if ARGV[1] == 'wait' then return redis.call('get', 'count') .. '' end
+    if ARGV[1] == 'fail' then redis.call('sadd', 'count', 1) end
+    if ARGV[1] == 'loop' then while true do end end
+    if ARGV[1] == 'match' then string.find(('a'):rep(99), ('a*'):rep(99) .. 'b') end
+    return redis.call('mget', 'count')
+"""
+
+
+def in_one_round(rig: Rig, words: list[str]) -> list[bytes]:
+    """Return the replies to `QUICK` with each of `words`, once the interpreter knows it."""
+
+    def step() -> None:
+        rig.execute()()
+        while unsent:
+            client, word = unsent.pop(0)
+            client.send(request("eval", QUICK, 0, word))
+
+    unsent = [(rig.client(), word) for word in words]
+    clients = [*evaluating(rig, 1, "eval", QUICK, 0), *[client for client, _ in unsent]]
+    return replies(rig, clients, step)[1:]
+
+
+def test_quick_scripts_share_a_round_trip(monkeypatch: pytest.MonkeyPatch) -> None:
+    def ask(child: lua.Child, message: Any, until_s: float) -> Any:
+        asked.append(message[0])
+        return original(child, message, until_s)
+
+    asked, original = list[str](), lua.Child.ask
+    monkeypatch.setattr(lua.Child, "ask", ask)
+    monkeypatch.setattr(lua, "QUICK_S", DEADLINE_S)
+    found = in_one_round(Rig(), ["", "", ""])
+    assert found == [b"*1\r\n$1\r\n%d\r\n" % n for n in (2, 3, 4)]
+    assert asked[:3] == ["script", "relay", "ahead"]
+    assert asked.count("script") < 4
+
+
+@pytest.mark.parametrize(
+    ("word", "reply", "count"),
+    [("wait", b"$1\r\n3", 4), ("fail", b"WRONGTYPE", 4), ("loop", b"instructions", 3),
+     ("match", b"CPU time", 3)],
+)  # fmt: skip
+def test_a_script_that_turns_out_not_to_be_quick_affects_no_other(
+    word: str, reply: bytes, count: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lua, "QUICK_S", DEADLINE_S)
+    rig = Rig(limits=Limits(script_instructions_max=100_000, script_cpu_s=0.3))
+    before, found, after = in_one_round(rig, ["", word, ""])
+    assert reply in found
+    assert (before, after) == (b"*1\r\n$1\r\n2\r\n", b"*1\r\n$1\r\n%d\r\n" % count)
 
 
 WRITES = [

@@ -6,6 +6,9 @@ process, which no `pcall` or coroutine can catch. The next script starts a new o
 
 The child usually answers within microseconds, in less time than a turn of the event loop takes. The
 parent therefore waits for it directly, and gives the loop a turn only about every `TURN_S`.
+
+Switching between the processes still costs more than a short script. One that waits for no call
+does not depend on the store, so the child can run many of those ahead, for a single request.
 """
 
 import asyncio
@@ -15,7 +18,7 @@ import select
 import signal
 import subprocess
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -38,6 +41,12 @@ RENEWED_S_MAX = 900.0
 
 TURN_S = 0.001
 """For how long scripts run before the event loop gets a turn, and the longest wait outside it."""
+
+AHEAD_WAIT_S = 1.0
+"""Wall-clock time for running scripts ahead, during which SCRIPT KILL finds none."""
+
+QUICK_S, QUICK_MAX = 0.01, 1024
+"""A script is run ahead if it last took one message, within this time. So many are remembered."""
 
 _UNCHANGED = re.compile(rb"\+|\$\d|:-?\d{1,15}\r")
 """The start of a reply that stays the same when it is converted to Lua and back."""
@@ -101,6 +110,12 @@ class Child:
         """Note that the event loop has just had a turn."""
         self._turn_s = env.monotonic() + TURN_S
 
+    async def share_loop(self) -> None:
+        """Give the event loop a turn, if it is due one."""
+        if env.monotonic() > self._turn_s:
+            await asyncio.sleep(0)
+            self.begin_turn()
+
     def stop(self) -> int:
         """End the process, and return its exit status."""
         self._stop_watching()
@@ -147,6 +162,8 @@ class Interpreter:
         self.killed = False  # whether SCRIPT KILL stopped the latest script
         self._limits = limits
         self._child: Child | None = None
+        self._quick: set[bytes] = set()  # the SHAs of the scripts to run ahead
+        self._ahead: dict[int, tuple[Script, Any]] = {}  # the messages of those, by `id`
 
     async def run(
         self, script: Script, code: bytes, protocol: int, may_defer: bool, answer: Answer
@@ -157,10 +174,11 @@ class Interpreter:
         Raises DeferredCallFailed if one of those fails, and ScriptAborted if the script exceeds a
         limit or cannot be run. An exception that `answer` raises stops the script too.
         """
-        request = script.sha, code, script.load, script.keys, script.arguments, protocol, may_defer
         self.running, self.killed, kind = True, False, "aborted"
         try:
-            kind, value, has_failed = await self._converse(request, protocol, answer)
+            kind, value, has_failed = await self._converse(
+                script, code, protocol, may_defer, answer
+            )
         finally:
             self.running = False
             if self.killed or kind == "aborted":
@@ -173,10 +191,28 @@ class Interpreter:
             raise ScriptAborted(value)
         return kind == "done", value
 
-    def begin_round(self) -> None:
-        """Note that the event loop has just had a turn."""
-        if self._child is not None:
-            self._child.begin_turn()
+    async def begin_round(self, upcoming: Iterable[tuple[Script, int]]) -> None:
+        """Run the quick ones ahead of the `upcoming` scripts, each with its client's protocol.
+
+        `run` then uses their messages. If the child fails here, it runs them as usual.
+        """
+        self._ahead = {}
+        if self._child is None:
+            return
+        self._child.begin_turn()
+        quick = [(s, protocol) for s, protocol in upcoming if s.sha in self._quick and not s.load]
+        if len(quick) < 2:
+            return
+        request = "ahead", *[(s.sha, s.keys, s.arguments, protocol) for s, protocol in quick]
+        try:
+            kind, _, messages = await self._child.ask(request, env.monotonic() + AHEAD_WAIT_S)
+        except (TimeoutError, ConnectionError):
+            kind = "aborted"
+        if kind == "aborted":
+            self.stop()
+            return
+        ran = zip(quick, messages, strict=False)
+        self._ahead = {id(script): (script, message) for (script, _), message in ran if message}
 
     def kill(self) -> None:
         """Stop the running script, for SCRIPT KILL."""
@@ -187,36 +223,53 @@ class Interpreter:
     def stop(self) -> int | None:
         """End the process, if there is one, and return its exit status."""
         child, self._child = self._child, None
+        self._quick.clear()
         return None if child is None else child.stop()
 
-    async def _converse(self, message: Any, protocol: int, answer: Answer) -> tuple[str, Any, bool]:
+    async def _converse(
+        self, script: Script, code: bytes, protocol: int, may_defer: bool, answer: Answer
+    ) -> tuple[str, Any, bool]:
         """Return the kind and value of the last message, and whether a deferred call has failed."""
         child, has_failed = self._start(), False
         wall_s, began_s = self._limits.script_cpu_s + STUCK_S, env.monotonic()
         until_s = began_s + wall_s
         try:
-            while True:
-                kind, deferred, value = await child.ask(message, until_s)
-                is_call = kind in ("call", "return")
-                if not (is_call or deferred):
-                    return kind, value, has_failed
+            if ran := self._ahead.pop(id(script), None):
+                await child.share_loop()
+                kind, deferred, value = ran[1]
+            else:
+                about = script.sha, script.keys, script.arguments, protocol
+                request: Any = "script", *about, code, script.load, may_defer
+                kind, deferred, value = await child.ask(request, until_s)
+                self._note(script, kind in ("done", "return"), env.monotonic() - began_s)
+            while (is_call := kind in ("call", "return")) or deferred:
                 reply, renews = await answer(deferred, value if is_call else None)
                 has_failed = reply is None
                 if kind == "call":
                     if renews := renews and env.monotonic() < min(until_s, began_s + RENEWED_S_MAX):
                         until_s = env.monotonic() + wall_s
-                    message = False if has_failed else reply, renews
+                    request = False if has_failed else reply, renews
                 elif reply is None or not is_call:
-                    return kind, value, has_failed
+                    break
                 elif reply.startswith(b"-") or _UNCHANGED.match(reply):
                     return "done", reply, reply.startswith(b"-")
                 else:
-                    message = reply, protocol
+                    request = "relay", reply, protocol
+                kind, deferred, value = await child.ask(request, until_s)
+            return kind, value, has_failed
         except TimeoutError:
             why = f"the interpreter did not respond or finish in {wall_s:g} s"
         except ConnectionError:
             why = self._why_ended(self.stop())
         return "aborted", why, has_failed
+
+    def _note(self, script: Script, took_one_message: bool, seconds: float) -> None:
+        if len(self._quick) >= QUICK_MAX:
+            self._quick.clear()
+        if took_one_message and seconds < QUICK_S and not script.load:
+            self._quick.add(script.sha)
+        else:
+            self._quick.discard(script.sha)
 
     def _why_ended(self, status: int | None) -> str:
         if status == -signal.SIGPROF:

@@ -1,14 +1,14 @@
 """The child process of `concur.serve.redis.lua`: it runs scripts in the sandbox of `sandbox.lua`.
 
 Its arguments are the limits on instructions, bytes and CPU seconds. Messages on the standard
-streams are MessagePack with a four-byte length. The parent sends a script. Each message of the
-child is (kind, deferred, value):
+streams are MessagePack with a four-byte length. The parent sends one of the requests in `Requests`.
+Each message of the child is (kind, deferred, value):
 
 * ("call", _, arguments) is answered by a RESP2 reply, and whether the limits on instructions and
   time start again. The reply is False if a deferred call has failed.
 * ("done", _, reply) ends the script, and so does ("invalid", _, reply) if it does not compile.
-* ("return", _, arguments) ends a script that returns the result of this call. Unless the client
-  gets that RESP2 reply as it is, the parent sends it and the protocol in place of a script.
+* ("return", _, arguments) ends a script that returns the result of this call.
+* ("ahead", _, messages) answers `ahead`.
 * ("aborted", _, reason) precedes the child's exit.
 
 `deferred` has the arguments of the calls since the last message, whose results the script discards.
@@ -25,6 +25,7 @@ import resource
 import signal
 import struct
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -47,16 +48,23 @@ CACHED_MAX, CACHED_BYTES_MAX = 128, 256 << 10
 DEFERRED_MAX, DEFERRED_BYTES_MAX = 64, 32 << 10
 """The number of calls that are deferred in a row, and the bytes of their arguments."""
 
+AHEAD_S, AHEAD_CPU_S_MAX, AHEAD_REPLY_BYTES_MAX = 0.005, 0.1, 32 << 10
+"""Limits on running scripts ahead: the time after which no more are started, the CPU time after
+which the process ends, and the size of a reply.
+"""
+
 OP_CALL, OP_RETURN, OP_TFORLOOP, ANY_COUNT = 28, 30, 33, -1
 
 Site = tuple[int, int]
 """The line of a function call, and its number of arguments or `ANY_COUNT`."""
 
+Message = tuple[str, list[Any], Any]
+
 MORE_ESCAPES = str.maketrans({"/": "\\/", "\x7f": "\\u007f"})
 
 
-def send(kind: str, deferred: list[Any], value: Any) -> None:
-    data = msgpack.encode((kind, deferred, value))
+def send(message: Message) -> None:
+    data = msgpack.encode(message)
     sys.stdout.buffer.write(len(data).to_bytes(4) + data)
     sys.stdout.buffer.flush()
 
@@ -128,11 +136,11 @@ class Session:
         self._using: set[Site] | None = None  # of the running script, if that is known
         self._deferred: list[tuple[bytes, ...]] = []
         self._deferred_bytes = 0
-        self._may_defer = self._is_abandoned = False
+        self._may_defer = self._may_wait = self.is_abandoned = False
 
-    def begin(self, may_defer: bool) -> None:
+    def begin(self, may_defer: bool, may_wait: bool) -> None:
         """Start the next script."""
-        self._may_defer, self._is_abandoned = may_defer, False
+        self._may_defer, self._may_wait, self.is_abandoned = may_defer, may_wait, False
 
     def recall(self, sha: bytes) -> bytes | None:
         """Return the bytecode of the script that is about to run, if it is kept."""
@@ -149,31 +157,31 @@ class Session:
 
     def call(self, line: int | None, *arguments: bytes) -> tuple[bytes | bool, bool]:
         """Return the parent's answer to a call at `line`, or True if the call is deferred."""
-        if self._is_abandoned:
+        if self.is_abandoned:
             return False, False
         if line is not None and self._is_unseen(line, len(arguments)):
             self._deferred_bytes += sum(map(len, arguments))
             if len(self._deferred) < DEFERRED_MAX and self._deferred_bytes < DEFERRED_BYTES_MAX:
                 self._deferred.append(arguments)
                 return True, False
-        self.send("call", arguments)
-        reply, renews = receive()
+        reply, renews = False, False
+        if self._may_wait:
+            send(self.message("call", arguments))
+            reply, renews = receive()
         if renews:
             signal.setitimer(signal.ITIMER_PROF, self._cpu_s)
-        self._is_abandoned = reply is False
+        self.is_abandoned = reply is False
         return reply, renews
 
-    def send(self, kind: str, value: Any) -> None:
-        """Send a message, with the deferred calls."""
-        if kind == "return":
-            value = self._deferred.pop()
-        send(kind, self._deferred, value)
-        self._deferred, self._deferred_bytes = [], 0
+    def message(self, kind: str, value: Any) -> Message:
+        """Return the next message, which takes the deferred calls along."""
+        deferred, self._deferred, self._deferred_bytes = self._deferred, [], 0
+        return (kind, deferred[:-1], deferred[-1]) if kind == "return" else (kind, deferred, value)
 
     def abort(self, reason: str) -> NoReturn:
         """Tell the parent why the script is stopped, and exit."""
         with suppress(OSError):
-            self.send("aborted", reason)
+            send(self.message("aborted", reason))
         os._exit(0)
 
     def _is_unseen(self, line: int, count: int) -> bool:
@@ -184,6 +192,40 @@ class Session:
         if not self._may_defer or self._using is None:
             return False
         return (line, count) not in self._using and (line, ANY_COUNT) not in self._using
+
+
+class Requests:
+    """The parent's requests, each the name of a method and its arguments."""
+
+    def __init__(self, session: Session, lua: Any, run: Any, relay: Any) -> None:
+        self._session, self._table, self._run, self._relay = session, lua.table_from, run, relay
+
+    def script(
+        self, sha: bytes, keys: list[bytes], arguments: list[bytes], protocol: int,
+        code: bytes = b"", load: bool = False, may_defer: bool = True, may_wait: bool = True,
+    ) -> Message:  # fmt: skip
+        """Run a script, or with `load` only compile it. It needs no `code` if it is cached."""
+        self._session.begin(may_defer, may_wait)
+        tables = self._table(keys), self._table(arguments)
+        kind, reply = self._run(sha, code, load, *tables, protocol == 1)
+        return self._session.message(kind.decode(), reply)
+
+    def relay(self, reply: bytes, protocol: int) -> Message:
+        """Finish a script that returns the RESP2 `reply` to a call."""
+        return "done", [], self._relay(reply, protocol == 1)
+
+    def ahead(self, *scripts: tuple[bytes, list[bytes], list[bytes], int]) -> Message:
+        """Return the only message of the first cached `scripts`, or None for one that has more."""
+        left_s, _ = signal.getitimer(signal.ITIMER_PROF)
+        signal.setitimer(signal.ITIMER_PROF, min(left_s, AHEAD_CPU_S_MAX))
+        messages, until_s = list[Message | None](), time.monotonic() + AHEAD_S
+        for each in scripts:
+            if self._session.recall(each[0]) is None or time.monotonic() > until_s:
+                break
+            message = self.script(*each, may_wait=False)
+            is_whole = not self._session.is_abandoned and len(message[2]) <= AHEAD_REPLY_BYTES_MAX
+            messages.append(message if is_whole else None)
+        return "ahead", [], messages
 
 
 def to_json(value: Any) -> str:
@@ -269,23 +311,16 @@ def serve(instructions_max: int, bytes_max: int, cpu_s: float) -> None:
         int.from_bytes(os.urandom(3)), Path(__file__).with_name("libraries.lua").read_bytes(),
         read_number, write_float, operator.and_, session.recall, session.remember,
     )  # fmt: skip
-
-    def handle(request: list[Any]) -> Any:
-        if len(request) == 2:
-            return relay(request[0], request[1] == 1)
-        sha, code, load, keys, arguments, protocol, may_defer = request
-        session.begin(may_defer)
-        return run(sha, code, load, lua.table_from(keys), lua.table_from(arguments), protocol == 1)
-
+    requests = Requests(session, lua, run, relay)
     while True:
-        request = receive()
+        name, *arguments = receive()
         signal.setitimer(signal.ITIMER_PROF, cpu_s)  # the signal ends the process
         try:
-            kind, reply = handle(request)
+            message = getattr(requests, name)(*arguments)
         except MemoryError:
             session.abort(no_memory)
         signal.setitimer(signal.ITIMER_PROF, 0)
-        session.send(kind.decode(), reply)
+        send(message)
 
 
 def main() -> None:

@@ -273,7 +273,7 @@ function run(sha, code, only_compile, keys, arguments, resp3)
   return kind, reply
 end
 
--- Return what `run` does for a script that returns the RESP2 `reply` to a call.
-local function relay(reply, resp3) return "done", render(parse(reply, 1), resp3, 0) end
+-- Return the reply of a script that returns the RESP2 `reply` to a call.
+local function relay(reply, resp3) return render(parse(reply, 1), resp3, 0) end
 
 return run, relay

@@ -58,6 +58,9 @@ ROUND_S, ROUND_BYTES, ROUND_BUDGET = 0.1, 1 << 20, 0.05
 Where commits are slow, the time is that of two commits.
 """
 
+AHEAD_JOBS_MAX, AHEAD_BYTES_MAX = 128, 16 << 10
+"""The jobs of a round whose scripts the interpreter may run ahead, and the size of each."""
+
 RETRY_S_MAX, LOSSES_MAX = 10.0, 20
 """A script fails once it has been retried for this long and has lost this many races. Waiting for
 the turns of other gateways is not a loss, so contention among scripts only delays it.
@@ -285,7 +288,7 @@ class ScriptRunner:
         attempts: list[Attempt] = []
         size, used, limit_s = 0, 0.0, max(ROUND_S, 2 * self._commit_s)
         terms = Terms.of(self._gateway)
-        self.lua.begin_round()
+        await self.lua.begin_round(_small_scripts(self._waiting))
         while self._waiting and size < ROUND_BYTES and used < ROUND_BUDGET:
             job, start = self._waiting.popleft(), env.monotonic()
             attempt, job.blocked = job.blocked, None
@@ -405,6 +408,14 @@ class ScriptRunner:
         self._waiting.extendleft(each.job for each in reversed(retries) if not each.slow)
         self._waiting.extend(each.job for each in retries if each.slow)
         return tuple(fresh)
+
+
+def _small_scripts(jobs: Iterable[Job]) -> Iterator[tuple[Script, int]]:
+    """Yield the small scripts among the first `jobs` to evaluate, with their clients' protocols."""
+    for job in islice(jobs, AHEAD_JOBS_MAX):
+        is_small = not (job.multi or job.blocked) and job.transaction.size <= AHEAD_BYTES_MAX
+        if is_small and type(script := job.transaction.parts[0]) is Script:
+            yield script, job.connection.protocol
 
 
 def _checksums(attempt: Attempt) -> Iterator[int]:
