@@ -308,7 +308,8 @@ class ScriptRunner:
                     reply = error(f"{OOM if type(exc) is Full else 'ERR '}{exc}")
                     job.connection.finish_job(aborted_if_full(reply) if job.multi else reply)
                     continue
-                if self._reserved.live() and await in_slices(self._yields(job, attempt.bodies())):
+                may_yield = bool(self._reserved.live())
+                if may_yield and await in_slices(self._yields(job, attempt.bodies())):
                     _note_keys(attempt)
                     continue
                 if await self._must_wait(attempt):
