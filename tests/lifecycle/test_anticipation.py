@@ -65,3 +65,15 @@ def test_the_outcome_of_an_overwritten_entry_is_not_used(protocol, monkeypatch):
         assert site.redis(leader, "INCR b") == b":11\r\n"
         successor = next(filter(leads, hosts)).process.server.replica
         assert site.wait(5, lambda: slot.node.machine_state == successor.machine_state)
+
+
+def test_a_deposed_leader_frees_what_it_has_anticipated(monkeypatch):
+    with founded() as (site, *hosts):
+        leader, successor, _ = sorted(hosts, key=lambda host: not leads(host))
+        runs, server, abandoned = record_runs(leader, monkeypatch), leader.process.server, []
+        lookahead = server.machine.lookahead
+        monkeypatch.setattr(lookahead, "abandon_anticipated", lambda: abandoned.append(True))
+        assert site.redis(leader, "INCR a") == b":1\r\n"
+        assert (increments(runs), abandoned) == (1, [])
+        site.admin(leader, "leader", successor.name)
+        assert site.wait(5, lambda: leads(successor) and bool(abandoned))

@@ -28,6 +28,7 @@ cdef class Host:
     cdef public frozenset withheld
     cdef public object interval, sync_behind
     cdef public list unsynced
+    cdef readonly list postponed
     cdef readonly Py_ssize_t sent
     cdef object _observe, _thrifty_s, _seed, _inbox, _check_timer, _alarm, _framed_turn
     cdef list _held, _replicas

@@ -176,15 +176,12 @@ class Anticipation:
             return cls(replica, ahead)
         return None
 
-    def size(self) -> int:
-        """Return the bytes of the next entry, or 0 if it is committed or not the replica's own."""
-        replica = self._replica
-        if replica.execute_target or not replica._has_proposed_next():
-            return 0
-        return sum([len(command.body) for command in replica.upcoming_commands()])
+    def is_due(self) -> bool:
+        """Return whether the next entry to execute is the replica's own, and not yet committed."""
+        return not self._replica.execute_target and self._replica._has_proposed_next()
 
     def run(self) -> None:
-        """Compute for at most one slice. Call it only if `size` is positive."""
+        """Compute for at most one slice. Call it only if `is_due`."""
         replica = self._replica
         bodies = replica.sessions.bodies_to_run(replica.upcoming_commands())
         self._ahead.anticipate(replica.machine_state, bodies)

@@ -233,6 +233,8 @@ class Host:
         self.sync_behind: Callable[[], bool] | None = None
         """Called after each turn to start a sync if one is due. Returns whether that has ended."""
         self.unsynced: list[tuple[NodeSlot, Synced]] = []  # for records that no sync has taken yet
+        self.postponed: list[Callable[[], None]] = []
+        """Work for the end of the current or next turn, when its messages have left."""
         self.withheld: frozenset[type[Message]] = frozenset()  # above the cluster's feature level
         self.watchdog = Watchdog(log, self.counters)
         self.loop = asyncio.get_running_loop()
@@ -360,6 +362,8 @@ class Host:
         try:
             if self._step_and_sync() and not self._stopped:
                 self._step_and_sync()  # acknowledge without another pass of the event loop
+            while self.postponed:
+                self.postponed.pop(0)()
         except Exception as error:  # fail-stop: nothing more leaves this host
             self.fail(error)
             return

@@ -524,7 +524,8 @@ class Journal:
         self.groups += 1
         self._hash.update(group)
         if self._outlines is not None:
-            self._write_outline()
+            if self._unwritten is not None:
+                self._write_outline()
             self._unwritten = at, outline
             self.postpone(self._write_outline)
 

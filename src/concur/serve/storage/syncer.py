@@ -34,7 +34,7 @@ WAIT_S = 0.003
 START_S = 0.0005
 """How long the loop waits for the thread to start, before it gives up anticipating."""
 ANTICIPATED_BYTES_MIN = 256
-"""A smaller entry runs in about the time that it takes to wait for the thread to start."""
+"""Smaller records run in about the time that it takes to wait for the thread to start."""
 IN_LINE_S = 0.05
 BUSY_S = 0.01
 """A replica is busy if a sync ends this soon after the previous one."""
@@ -56,6 +56,8 @@ class Syncer(Service):
         self.lacks_voter = False
         """Whether a linked replica has fallen behind, so that the leader may need all others."""
         self._began_ns = 0
+        self._syncing_bytes = 0  # of the records in the latest sync
+        self._has_anticipated = False
         self._usual_ns = 0  # follows faster syncs at once, and slower ones only if they last
         self._ended_ns = 0  # of the previous sync
         self._sent = 0  # the host's messages up to then
@@ -69,7 +71,7 @@ class Syncer(Service):
             self._is_active = True
             self._worker = env.worker(partial(self._resume_quietly, 0))
             self._store.finish_steps = partial(self._resume, FOREVER)
-            self._store.journal.postpone = self._host.loop.call_soon
+            self._store.journal.postpone = self._host.postponed.append
             self._anticipation = Anticipation.of(self._slot.node)
             self._write_behind()
 
@@ -134,6 +136,10 @@ class Syncer(Service):
     def _sync(self) -> Steps:
         host = self._host
         events, host.unsynced = host.unsynced, []
+        self._syncing_bytes = self._store.journal.pending_bytes
+        if self._has_anticipated and self._anticipation and self._slot.leader != self.node:
+            self._has_anticipated = False
+            self._anticipation.abandon()
         yield from self._store.sync_steps()
         host.notify_synced(events)
         now_ns = env.uptime_ns()
@@ -183,7 +189,10 @@ class Syncer(Service):
                     error = None
                     continue
                 wait_s = 0
-            self._begin(call, is_awaited=wait_s > 0)
+            if wait_s > 0 and self._syncing_bytes >= ANTICIPATED_BYTES_MIN:
+                self._begin_and_anticipate(call)
+            else:
+                self._worker.begin(call)
             if not self._worker.wait(wait_s):
                 self._running = steps
                 return False
@@ -191,17 +200,14 @@ class Syncer(Service):
         self._slot.isolated = self._is_cut_off
         return True
 
-    def _begin(self, call: Callable[[], object], is_awaited: bool) -> None:
-        """Pass `call` to the thread. If the loop would only wait for it, anticipate meanwhile."""
+    def _begin_and_anticipate(self, call: Callable[[], object]) -> None:
+        """Pass `call` to the thread, and compute ahead if this replica has proposed an entry."""
         anticipation = self._anticipation
-        if anticipation is None:
+        if anticipation is None or not anticipation.is_due():
             self._worker.begin(call)
-        elif is_awaited and anticipation.size() >= ANTICIPATED_BYTES_MIN:
-            if self._worker.begin_now(call, START_S):
-                anticipation.run()
-        else:
-            self._worker.begin(call)
-            anticipation.abandon()
+        elif self._worker.begin_now(call, START_S):
+            self._has_anticipated = True
+            anticipation.run()
 
     def _resume(self, wait_s: float) -> None:
         """Continue the running steps. A failure stops the host, even if the caller catches it."""
