@@ -21,8 +21,8 @@ from tests.lifecycle.network import Stream
 SOURCE = str(Path(concur.__file__).parent)
 WRITES = 100
 BUDGETS = {
-    "SET key value": {"Python calls": 900, "file calls": 9.5, "socket writes": 9},
-    "HSET key field value": {"Python calls": 1000, "file calls": 9.5, "socket writes": 9},
+    "SET key value": {"Python calls": 895, "file calls": 9.3, "socket writes": 8.7},
+    "HSET key field value": {"Python calls": 950, "file calls": 9.3, "socket writes": 8.7},
 }
 
 
