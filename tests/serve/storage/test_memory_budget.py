@@ -167,6 +167,7 @@ def test_a_crowded_follower_evicts_its_log_before_it_takes_in_a_snapshot(tmp_pat
 def test_the_room_is_what_would_fill_the_memory_at_the_observed_cost(monkeypatch):
     old, now = versions.OldVersions(), {"used": 300, "s": 0}
     monkeypatch.setattr(env, "memory_in_use", lambda _: now["used"])
+    monkeypatch.setattr(env, "resident_bytes", lambda: now["used"])
     monkeypatch.setattr(env, "monotonic", lambda: now["s"])
 
     def room(s, used, written, is_stalled=False):
@@ -180,6 +181,16 @@ def test_the_room_is_what_would_fill_the_memory_at_the_observed_cost(monkeypatch
     assert room(9, 600, 1030) == (1, False)
     assert room(10, 700, 1040) == (0, False)
     assert room(13, 700, 1040) == (0, True)
+
+
+def test_the_heap_is_not_walked_again_until_the_process_grows(monkeypatch):
+    old, walks, sizes = versions.OldVersions(), [], iter([3000, 3000, 3050, 3100])
+    monkeypatch.setattr(env, "memory_in_use", lambda _: walks.append(1) or 1000)
+    monkeypatch.setattr(env, "resident_bytes", lambda: next(sizes))
+    monkeypatch.setattr(env, "monotonic", lambda: 0.0)
+    for _ in range(4):
+        old.measure(6400, 0, 0, is_stalled=False)
+    assert len(walks) == 2
 
 
 def test_old_versions_of_a_follower_stop_the_writers_until_it_falls_behind(tmp_path, monkeypatch):

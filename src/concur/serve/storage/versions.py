@@ -12,6 +12,8 @@ from concur.serve.system.environment import env
 
 MARGIN_SHARE = 8
 """The share of the memory that is kept for fragmentation, and for the writes between two polls."""
+GROWTH_SHARE = 64
+"""While there is room, the heap is measured again once the process has grown by this share."""
 REST_FACTOR = 20
 """Measuring a large heap takes long, and is followed by a rest of this many times as long."""
 PATIENCE_S = 3.0
@@ -43,6 +45,7 @@ class OldVersions:
         self.is_exhausted = False
         self._first: tuple[float, int, int] | None = None  # time, memory and `written`
         self._blocked_since_s: float | None = None
+        self._quiet_bytes = 0  # the resident size up to which the process only reuses freed memory
 
     @contextmanager
     def held(self) -> Iterator[None]:
@@ -60,12 +63,15 @@ class OldVersions:
         leaves in the heap are of no use to it. `written` counts the bytes of commands.
         `is_stalled` says that a save has not advanced.
         """
-        if (now_s := env.monotonic()) < self._rest_until_s:
+        now_s, resident = env.monotonic(), env.resident_bytes()
+        if now_s < self._rest_until_s or (self.room is None and resident < self._quiet_bytes):
             return
+        ceiling = limit - limit // MARGIN_SHARE
+        self._quiet_bytes = min(resident + limit // GROWTH_SHARE, ceiling)
         used = env.memory_in_use(limit) + reserved
         self._rest_until_s = now_s + REST_FACTOR * (env.monotonic() - now_s)
         self._first = since_s, used_before, written_before = self._first or (now_s, used, written)
-        free, grown = limit - limit // MARGIN_SHARE - used, used - used_before
+        free, grown = ceiling - used, used - used_before
         if free <= 0:
             self.room = 0
         elif grown <= free:

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from concur.serve.system.kernel_clock import clock_error_ns, machine_id
-from concur.serve.system.memory import memory_in_use, memory_limit
+from concur.serve.system.memory import memory_in_use, memory_limit, resident_bytes
 from concur.serve.system.uptime import uptime_ns
 from concur.serve.system.worker import Worker
 
@@ -39,6 +39,7 @@ class Environment:
     clock_error_ns: Callable[[], int | None] = clock_error_ns
     machine_id: Callable[[], str] = machine_id
     memory_limit: Callable[[], tuple[int, str]] = memory_limit
+    resident_bytes: Callable[[], int] = resident_bytes
     memory_in_use: Callable[[int], int] = memory_in_use
     monotonic: Callable[[], float] = time.monotonic
     uptime_ns: Callable[[], int] = uptime_ns

@@ -26,6 +26,10 @@ def memory_use() -> tuple[int, int]:
     return resident * resource.getpagesize(), (total - data) * resource.getpagesize()
 
 
+def resident_bytes() -> int:
+    return memory_use()[0]
+
+
 def memory_in_use(limit: int) -> int:
     """Return the resident bytes, less those that the allocators would reuse; 0 if unknown.
 
