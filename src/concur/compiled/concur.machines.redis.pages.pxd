@@ -1,10 +1,13 @@
 cimport cython
 
+from concur.machines.redis.tree cimport part
+
 cdef Py_ssize_t _HEAD, _EXPIRES, _LOOSE, _LENGTH
 
 cdef object _pack_head, _pack_number, _pack_time, _unpack_time
 
 cpdef Py_ssize_t size_of(value) except -1
+cdef bytes _key(bytes page, Py_ssize_t at)
 cdef Py_ssize_t _key_end(bytes page, Py_ssize_t at) except -1
 cdef Py_ssize_t _flags(bytes page, Py_ssize_t at) except -1
 cdef Py_ssize_t _end(bytes page, Py_ssize_t at) except -1

@@ -19,7 +19,7 @@ cdef class Tree:
     cdef _collect(self, Py_ssize_t start, Py_ssize_t stop, list flat)
     @cython.locals(child=Tree, base=Py_ssize_t, total=Py_ssize_t)
     cpdef Py_ssize_t weight(self, Py_ssize_t start, Py_ssize_t stop) except -1
-    @cython.locals(child=Tree, at=Py_ssize_t, base=Py_ssize_t, size=Py_ssize_t)
+    @cython.locals(child=Tree, at=Py_ssize_t, base=Py_ssize_t, size=Py_ssize_t, data=bytes)
     cdef list _splice(self, Py_ssize_t start, Py_ssize_t stop, flat)
     @cython.locals(old=Tree, new=Tree, node=Tree)
     cdef list _replaced(self, Py_ssize_t at, list nodes)
@@ -33,6 +33,8 @@ cdef class Tree:
     @cython.locals(data=bytes, at=Py_ssize_t, done=Py_ssize_t, size=Py_ssize_t)
     cdef list _update_data(self, list keys, changes)
 
+@cython.locals(chars=cython.p_const_char)
+cpdef bytes part(bytes data, Py_ssize_t begin, Py_ssize_t end)
 @cython.locals(array=bytes, count=Py_ssize_t)
 cdef bytes _packed(flat)
 cdef list _unpacked(bytes data, Py_ssize_t size)

@@ -11,6 +11,7 @@ cdef class Parser:
 
     cpdef list parse_single(self, bytes data)
     @cython.locals(count=Py_ssize_t, length=Py_ssize_t, stop=Py_ssize_t, size=Py_ssize_t)
+    @cython.locals(chars=cython.p_const_char)
     cdef list _read_request(self, bytes data, Py_ssize_t start)
     @cython.locals(at=Py_ssize_t, end=Py_ssize_t, first=Py_ssize_t, number=Py_ssize_t)
     cdef Py_ssize_t _read_number(self, bytes data, int mark) except -2

@@ -18,6 +18,7 @@ from typing import Any
 
 import msgspec
 
+from concur.machines.redis.tree import part
 from concur.machines.redis.values import Value
 
 LOOSE: Any = object()
@@ -61,6 +62,10 @@ def _key_end(page: bytes, at: int) -> int:
     return at + _HEAD + (page[at] << 16 | page[at + 1] << 8 | page[at + 2])
 
 
+def _key(page: bytes, at: int) -> bytes:
+    return part(page, at + _HEAD, _key_end(page, at))
+
+
 def _flags(page: bytes, at: int) -> int:
     return page[at + 3] << 8 | page[at + 4]
 
@@ -72,21 +77,21 @@ def _end(page: bytes, at: int) -> int:
 def _value(page: bytes, at: int) -> Any:
     flags, begin, end = _flags(page, at), _key_end(page, at), _end(page, at)
     if flags & _EXPIRES:
-        return Expiring(page[begin + 8 : end], _unpack_time(page, begin)[0])
-    return LOOSE if flags & _LOOSE else page[begin:end]
+        return Expiring(part(page, begin + 8, end), _unpack_time(page, begin)[0])
+    return LOOSE if flags & _LOOSE else part(page, begin, end)
 
 
 def _seek(page: bytes, key: bytes) -> int:
     """Return the offset of the first record whose key is at least `key`, or else the length."""
     at = 0
     # In Cython 3.3, an empty string can be less than another.
-    while key and at < len(page) and page[at + _HEAD : _key_end(page, at)] < key:
+    while key and at < len(page) and _key(page, at) < key:
         at = _end(page, at)
     return at
 
 
 def _holds(page: bytes, at: int, key: bytes) -> bool:
-    return at < len(page) and page[at + _HEAD : _key_end(page, at)] == key
+    return at < len(page) and _key(page, at) == key
 
 
 def find(page: bytes, key: bytes) -> Any:
@@ -99,8 +104,9 @@ def with_value(page: bytes, key: bytes, value: Any) -> bytes:
     """Return the page with `key` set to `value`, or removed if that is None."""
     at = _seek(page, key)
     end = _end(page, at) if _holds(page, at, key) else at
+    before, after = part(page, 0, at), part(page, end, len(page))
     if value is None:
-        return page[:at] + page[end:]
+        return before + after
     if value is LOOSE:
         value, flags = b"", _LOOSE
     elif type(value) is Expiring:
@@ -109,14 +115,14 @@ def with_value(page: bytes, key: bytes, value: Any) -> bytes:
     else:
         flags = len(value)
     head = _pack_head(len(key) >> 16, len(key) & 0xFFFF, flags)
-    return b"".join((page[:at], head, key, value, page[end:]))
+    return b"".join((before, head, key, value, after))
 
 
 def keys_of(page: bytes) -> list[bytes]:
     """Return the keys in order."""
     at, keys = 0, []
     while at < len(page):
-        keys.append(page[at + _HEAD : _key_end(page, at)])
+        keys.append(_key(page, at))
         at = _end(page, at)
     return keys
 
@@ -157,13 +163,13 @@ def unpack_numbers(data: bytes) -> tuple[int, ...]:
 def with_number(data: bytes, number: int) -> bytes:
     """Return a list with one more occurrence of `number`."""
     at = _seek_number(data, number)
-    return b"".join((data[:at], _pack_number(number), data[at:]))
+    return b"".join((part(data, 0, at), _pack_number(number), part(data, at, len(data))))
 
 
 def without_number(data: bytes, number: int) -> bytes:
     """Return a list with one less occurrence of `number`, which it must have."""
     at = _seek_number(data, number)
-    return data[:at] + data[at + 2 :]
+    return part(data, 0, at) + part(data, at + 2, len(data))
 
 
 def _seek_number(data: bytes, number: int) -> int:

@@ -157,7 +157,8 @@ class Tree:
             data, size = self.data, self.size - (stop - start) + len(flat) // 2
             low = _skip(data, 0, start)
             high = _skip(data, low, stop - start)
-            return _leaves_of(b"".join((data[:low], _packed(flat), data[high:])), size)
+            parts = part(data, 0, low), _packed(flat), part(data, high, len(data))
+            return _leaves_of(b"".join(parts), size)
         at = base = 0
         child = children[0]
         while base + child.size <= start and at + 1 < len(children):
@@ -259,14 +260,14 @@ class Tree:
         data, size, parts, done = self.data, 0 if self.large else self.size, [], 0
         for key in keys:
             at = _seek(data, done, key)
-            parts.append(data[done:at])
+            parts.append(part(data, done, at))
             if at < len(data) and _string(data, at) == key:
                 at, size = _skip(data, at, 1), size - 1
             if (value := changes[key]) is not None:
                 parts.append(_packed((key, value)))
                 size += 1
             done = at
-        parts.append(data[done:])
+        parts.append(part(data, done, len(data)))
         return _leaves_of(b"".join(parts), size)
 
 
@@ -285,10 +286,18 @@ def _from_flat(flat: Sequence[bytes]) -> Tree:
 # --- the data of a leaf ---------------------------------------------------------------------------
 
 
+def part(data: bytes, begin: int, end: int) -> bytes:
+    """Return `data[begin:end]`, which must lie within it. Compiled, this needs no slice object."""
+    if not 0 <= begin <= end <= len(data):
+        raise IndexError("the data is truncated")
+    chars = data
+    return chars[begin:end]
+
+
 def _packed(flat: Sequence[bytes]) -> bytes:
     """Return the data for `flat`: its MessagePack array without the header."""
     count, array = len(flat), _encode(flat)
-    return array[1 if count < 16 else 3 if count < 1 << 16 else 5 :]
+    return part(array, 1 if count < 16 else 3 if count < 1 << 16 else 5, len(array))
 
 
 def _unpacked(data: bytes, size: int) -> list[bytes]:
@@ -303,7 +312,7 @@ def _end(data: bytes, at: int) -> int:
 
 
 def _string(data: bytes, at: int) -> bytes:
-    return data[at + (2 if data[at] == _BIN_8 else 3) : _end(data, at)]
+    return part(data, at + (2 if data[at] == _BIN_8 else 3), _end(data, at))
 
 
 def _skip(data: bytes, at: int, count: int) -> int:

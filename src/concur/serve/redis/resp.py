@@ -107,13 +107,13 @@ class Parser:
         count = self._read_number(data, _STAR)
         if count <= 0 or count > limits.arguments_max:
             return None
-        arguments = []
+        arguments, chars = [], data  # compiled, slicing `chars` needs no slice object
         for _ in range(count):
             length = self._read_number(data, _DOLLAR)
             stop = self._at + length
             if length < 0 or stop + 2 > len(data) or data[stop] != _CR:
                 return None
-            arguments.append(data[self._at : stop])
+            arguments.append(chars[self._at : stop])
             self._at = stop + 2
         size = self._at - start
         fits = size <= limits.bulk_bytes_max and size <= limits.request_bytes_max
