@@ -19,8 +19,8 @@ cdef class RespConnection:
 
     @cython.locals(lane=Lane, name=bytes)
     cdef bint _handle_simple(self, list args) except -1
-    @cython.locals(found=list, at=Py_ssize_t)
-    cdef bint _handle_pipeline(self, data) except -1
+    cpdef _handle_request(self, list args)
+    cdef _translate(self, entry, list args)
     cdef _enqueue(self, bytes body, reply, bint writes, bint timed, keys)
     @cython.locals(count=Py_ssize_t)
     cdef tuple take_segment(self, Py_ssize_t keys_max, Py_ssize_t bytes_max)

@@ -15,6 +15,3 @@ cdef class Parser:
     cdef list _read_request(self, bytes data, Py_ssize_t start)
     @cython.locals(at=Py_ssize_t, end=Py_ssize_t, first=Py_ssize_t, number=Py_ssize_t)
     cdef Py_ssize_t _read_number(self, bytes data, int mark) except -2
-    @cython.locals(words=list, found=list, size=Py_ssize_t, at=Py_ssize_t, last=Py_ssize_t)
-    @cython.locals(star=bytes, name=bytes, key=bytes, value=bytes)
-    cpdef list parse_pipeline(self, data)

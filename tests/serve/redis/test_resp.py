@@ -62,23 +62,6 @@ def test_requests_are_parsed_byte_by_byte(requests: list[list[bytes]]) -> None:
 
 
 short = st.sampled_from([b"", b"k", b"SET", b"$1", b"*2", b"\r", b"a\r\n$1\r\nb"])
-plain = st.tuples(st.sampled_from([b"SET", b"get", b"DEL"]), st.lists(short, max_size=3))
-
-
-@settings(max_examples=scaled(100, 5000))
-@given(st.lists(plain, min_size=1, max_size=3), st.integers(0, 9))
-def test_the_fast_path_takes_exactly_the_whole_plain_pipelines(
-    requests: list[tuple[bytes, list[bytes]]], cut: int
-) -> None:
-    stream = b"".join(request(name, *rest) for name, rest in requests)
-    fits = all(
-        (name, len(rest)) in ((b"SET", 2), (b"get", 1)) and b"\n" not in b"".join(rest)
-        for name, rest in requests
-    )
-    expected = [word for _, rest in requests for word in (*rest, None)[:2]] if fits else None
-    assert Parser(LIMITS).parse_pipeline(stream) == expected
-    assert Parser(LIMITS).parse_pipeline(stream[: -1 - cut]) is None
-    assert Parser(DISCARDING).parse_pipeline(stream * 2) is None
 
 
 @settings(max_examples=scaled(200, 5000))

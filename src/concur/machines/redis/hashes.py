@@ -21,7 +21,10 @@ def _fields(state: Keyspace, key: bytes) -> Tree:
 
 
 def _get(state: Keyspace, c: cmd.HashGet) -> Applied:
-    return state, look_up(_fields(state, c.key), map(placed, c.fields))
+    fields = _fields(state, c.key)
+    if len(c.fields) == 1:  # any one value fits in a reply
+        return state, (fields.get(placed(c.fields[0])),)
+    return state, look_up(fields, map(placed, c.fields))
 
 
 def is_scan(state: Keyspace, c: cmd.HashItems) -> bool:

@@ -180,8 +180,6 @@ class RespConnection:
                     self._handle_request(args)
                     self.advance()
                 return
-            if self._handle_pipeline(data):
-                return
         self._parse(data)
 
     def _parse(self, data: bytes) -> None:
@@ -246,22 +244,6 @@ class RespConnection:
         self.replies.append(shape[self.protocol])
         self.bytes, self.waiting = len(body), True
         lane.join(self)
-        return True
-
-    def _handle_pipeline(self, data: bytes) -> bool:
-        """Like `_handle_simple`, for `data` that holds up to `_FEW` such requests."""
-        if not self.may_write or self.transaction is not None or self.db or self.subscribed:
-            return False
-        found: Any = None if self.readonly else self._parser.parse_pipeline(data)
-        if found is None or len(found) > 2 * _FEW:
-            return False
-        for at in range(0, len(found), 2):
-            key, value = found[at], found[at + 1]
-            if value is None:
-                self._enqueue(_encode(Get(key)), BULK[self.protocol], False, False, 1)
-            else:
-                self._enqueue(_encode(Set(key, value)), DONE[self.protocol], True, False, 1)
-        self.advance()
         return True
 
     def _handle_request(self, args: list[bytes]) -> bool:

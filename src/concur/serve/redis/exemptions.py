@@ -84,7 +84,7 @@ class Exemptions:
         if gate.level < QUOTAS:
             batch.done = partial(_advise, advice(gate), batch.done)
             return
-        if not any([_may_exceed(c) for c in batch.commands if type(c) in _RELEVANT]):
+        if not any(_may_exceed(c) for c in batch.commands if type(c) in _RELEVANT):
             return
         slices = self._gateway.takes_long()
         kinds = _COUNTED if slices else _REMOVALS

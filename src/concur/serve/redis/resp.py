@@ -131,37 +131,6 @@ class Parser:
         self._at = at + 2
         return number if at > first and data[at] == _CR and data[at + 1] == _LF else -1
 
-    def parse_pipeline(self, data: bytes) -> list[bytes | None] | None:
-        """Return each request's key and value if `data` is exactly a few small SET and GET
-        requests. The value of a GET is None.
-
-        This is the fast path for clients that pipeline, and is used like `parse_single`.
-        """
-        size, limits = len(data), self.limits
-        if size > _PIPELINE_BYTES or size > min(limits.bulk_bytes_max, limits.request_bytes_max):
-            return None
-        if self._chunks is not None or self._dropping or not data.startswith(_PLAIN, 4):
-            return None
-        words = data.split(b"\r\n")
-        found: list[bytes | None] = []
-        at, last = 0, len(words) - 1
-        while at + 5 <= last:
-            star, name, key = words[at], words[at + 2], words[at + 4]
-            if words[at + 1] != b"$3" or _LENGTHS.get(words[at + 3]) != len(key):
-                return None
-            if star == b"*3" and name in (b"SET", b"set") and at + 7 <= last:
-                value = words[at + 6]
-                if _LENGTHS.get(words[at + 5]) != len(value):
-                    return None
-                found += (key, value)
-                at += 7
-            elif star == b"*2" and name in (b"GET", b"get"):
-                found += (key, None)
-                at += 5
-            else:
-                return None
-        return found if at == last and not words[last] else None
-
     def hold(self, data: bytes) -> None:
         """Buffer `data` for the next `feed`. Call it only after `take` has paused the parsing."""
         if self._chunks is None:
@@ -313,8 +282,7 @@ class Parser:
 
 
 _STAR, _DOLLAR, _ZERO, _CR, _LF = b"*$0\r\n"
-_SMALL, _PIPELINE_BYTES = 1024, 16 << 10
-_PLAIN = (b"$3\r\nSET", b"$3\r\nGET", b"$3\r\nset", b"$3\r\nget")
+_SMALL = 1024
 _COUNTS = {b"*%d" % count: count for count in range(1, PRE_AUTH_LIMITS.arguments_max + 1)}
 _LENGTHS = {b"$%d" % length: length for length in range(_SMALL)}
 
