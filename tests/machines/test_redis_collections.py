@@ -14,7 +14,7 @@ from concur.features import COLLECTIONS, FIRST
 from concur.machines import MachineError
 from concur.machines import redis as m
 from concur.machines.digest import digest_of
-from concur.machines.redis import collections, limits, streams, tree
+from concur.machines.redis import keyspace, limits, streams, tree
 from concur.machines.redis.snapshot import MAGIC, MAGIC_3
 from concur.messages import decode, encode
 from concur.serve.redis.growth import NEAR, needs_lift
@@ -183,7 +183,7 @@ def test_a_part_of_a_hash_is_returned_however_large_the_rest_is() -> None:
 
 @pytest.mark.parametrize("kind", ["hash", "list"])
 def test_only_lift_limits_lets_a_hash_or_list_grow_further(kind: str, monkeypatch: Any) -> None:
-    monkeypatch.setattr(collections, "ELEMENTS_MAX", 5)
+    monkeypatch.setattr(keyspace, "ELEMENTS_MAX", 5)
     full = after(add(kind, names(0, 5)), within(1, add(kind, names(0, 5))))
     more = [within(number, add(kind, names(5, 11))) for number in (0, 1, 2)]
     assert all("at most 5 elements" in refusal(each) for each in results(*more, state=full))

@@ -16,7 +16,7 @@ cdef class _Changes:
 cdef class Draft:
     cdef readonly object now_ms, lifted
     cdef readonly Py_ssize_t writes
-    cdef object _key, _space, _stored, _watched
+    cdef object _key, _page, _space, _stored, _watched
     cdef _Changes _buckets, _loose, _pages
     cdef Py_ssize_t _count, _expiring, _loose_count, _size
     cdef bint _is_loose
@@ -26,11 +26,11 @@ cdef class Draft:
     cdef bind(self, bytes key, value, at_ms)
     cdef unbind(self, bytes key)
     cdef _put(self, bytes key, new)
+    cdef _page_of(self, bytes key)
     cdef _put_in_page(self, bytes key, value)
     cdef _finish_write(self, bytes key, old, new)
     cdef _unwatch(self, bytes key)
 
-cdef _page_of(bytes key)
 cdef _expiry_of(stored)
 cdef bint _fits_in_page(stored) except -1
 @cython.locals(draft=Draft)
@@ -42,4 +42,6 @@ cdef _close(Draft draft, space)
 cpdef bind(space, bytes key, value, at_ms=*)
 cpdef rebind(space, bytes key, value)
 cpdef unbind(space, bytes key)
+cpdef load(state, bytes key, kind)
+cpdef store(state, bytes key, value)
 cpdef long long expiry_bucket(long long at_ms, long long page) except? -1

@@ -1,11 +1,12 @@
 cimport cython
 
-from concur.machines.redis.tree cimport part
+from concur.machines.redis.tree cimport Tree, part
 
 cdef Py_ssize_t _HEAD, _EXPIRES, _LOOSE, _LENGTH
 
 cdef object _pack_head, _pack_number, _pack_time, _unpack_time
 
+@cython.locals(items=Tree, order=Tree)
 cpdef Py_ssize_t size_of(value) except -1
 cdef bytes _key(bytes page, Py_ssize_t at)
 cdef Py_ssize_t _key_end(bytes page, Py_ssize_t at) except -1

@@ -11,12 +11,14 @@ from concur.machines.base import Refused
 from concur.machines.redis import commands as cmd
 from concur.machines.redis.commands import ELEMENTS_MAX, REPLY_LENGTH_MAX
 from concur.machines.redis.globs import glob
-from concur.machines.redis.keyspace import Keyspace, rebind, unbind, value_at
+from concur.machines.redis.keyspace import Keyspace, value_at
+from concur.machines.redis.keyspace import load as load
+from concur.machines.redis.keyspace import store as store
 from concur.machines.redis.limits import TOO_COSTLY, TOO_LONG, allowed, limited
 from concur.machines.redis.pages import Expiring
 from concur.machines.redis.tree import Tree
 from concur.machines.redis.unlimited import use_exemption
-from concur.machines.redis.values import CHECKSUM_BYTES, Collection, Kind, WrongType
+from concur.machines.redis.values import CHECKSUM_BYTES, Collection
 
 SCANNED_MAX = 4096
 """Elements that one step of a scan examines at most, unless it is `Unlimited`."""
@@ -75,24 +77,6 @@ def indexes(length: int, start: int, stop: int) -> range:
     start = min(max(start + length, 0) if start < 0 else start, length)
     stop = min(stop + length if stop < 0 else stop, length - 1)
     return range(start, max(stop + 1, start))
-
-
-def load(state: Keyspace, key: bytes, kind: Kind) -> Collection:
-    """Return the collection at `key`, which is empty if the key is absent. Raises WrongType."""
-    value = value_at(state, key)
-    if value is None:
-        return Collection(kind)
-    if type(value) is not Collection or value.kind != kind:
-        raise WrongType
-    return value
-
-
-def store(state: Keyspace, key: bytes, value: Collection) -> Keyspace:
-    """Return a keyspace with `value` at `key`. Raises Refused if it has grown too large."""
-    count = len(value.items)
-    if count > ELEMENTS_MAX and value.kind in ("hash", "list") and not state.lifted:
-        raise Refused(f"a hash or list may have at most {ELEMENTS_MAX} elements")
-    return rebind(state, key, value) if count or value.kind == "stream" else unbind(state, key)
 
 
 def length_at(state: Keyspace, key: bytes) -> int:

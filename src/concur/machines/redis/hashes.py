@@ -61,7 +61,7 @@ def _field_length(state: Keyspace, c: cmd.HashFieldLength) -> Applied:
 
 
 def _set(state: Keyspace, c: cmd.HashSet) -> Applied:
-    before = _fields(state, c.key)
+    before = load(state, c.key, "hash").items
     changes = {}
     for field, value in c.items:
         if not c.absent or before.get(placed(field)) is None:

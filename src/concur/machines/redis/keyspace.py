@@ -6,8 +6,8 @@ number, needs no server-side state, and misses no key that exists throughout the
 buckets the keys that have a TTL by expiry time.
 
 **Drafts.** A `Draft` collects writes to a keyspace in place, and builds the next version from all
-of them at once. `value_at`, `expiry_at`, `bind`, `rebind` and `unbind` also take a draft, which
-they change and return. Only `concur.machines.redis.runs` passes one to the handlers of commands.
+of them at once. `value_at`, `expiry_at`, `bind`, `rebind`, `unbind`, `load` and `store` also take a
+draft, which they change and return. Only `concur.machines.redis.runs` passes one to a handler.
 
 **Databases.** The machine's state is the keyspace of database 0. It also holds the other
 `databases`, which have the same time, and the state that all of them share.
@@ -33,7 +33,9 @@ import msgspec
 from msgspec.structs import replace
 
 from concur._internal.steps import Steps
+from concur.machines.base import Refused
 from concur.machines.redis import key_table
+from concur.machines.redis.commands import ELEMENTS_MAX
 from concur.machines.redis.key_table import PACKED_BYTES_MAX, PAGES, KeyTable, Stored
 from concur.machines.redis.pages import (
     KEY_BYTES,
@@ -46,7 +48,7 @@ from concur.machines.redis.pages import (
     with_value,
     without_number,
 )
-from concur.machines.redis.values import Shared, Value
+from concur.machines.redis.values import Collection, Kind, Shared, Value, WrongType
 from concur.values import Map, MapDelta
 
 EXPIRY_SHIFT = 6
@@ -128,8 +130,8 @@ class Draft:
     """
 
     __slots__ = (
-        "_buckets", "_count", "_expiring", "_is_loose", "_key", "_loose", "_loose_count", "_pages",
-        "_size", "_space", "_stored", "_watched", "lifted", "now_ms", "writes",
+        "_buckets", "_count", "_expiring", "_is_loose", "_key", "_loose", "_loose_count", "_page",
+        "_pages", "_size", "_space", "_stored", "_watched", "lifted", "now_ms", "writes",
     )  # fmt: skip
 
     def __init__(self, space: Keyspace) -> None:
@@ -143,6 +145,7 @@ class Draft:
         self._key: bytes | None = None
         self._stored: Any = None
         self._is_loose = False
+        self._page: int | None = None
 
     def freeze(self, reuse: bool) -> Keyspace:
         """Return the new version, and end the draft.
@@ -160,10 +163,10 @@ class Draft:
     def get(self, key: bytes) -> Stored | None:
         """Return what is stored at `key`, even if it has expired."""
         if key is not self._key:
-            self._key, self._stored = key, self._loose.get(key)
+            self._key, self._stored, self._page = key, self._loose.get(key), None
             self._is_loose = self._stored is not None
             if not self._is_loose and self._count > self._loose_count:
-                self._stored = find(self._pages.get(_page_of(key)) or b"", key)
+                self._stored = find(self._pages.get(self._page_of(key)) or b"", key)
         stored: Stored | None = self._stored
         return stored
 
@@ -208,8 +211,14 @@ class Draft:
             self._size += size_of(new) - size_of(old)
         self._finish_write(key, old, new)
 
+    def _page_of(self, key: bytes) -> int:
+        """Return the page of `key`, which was looked up last."""
+        if self._page is None:
+            self._page = crc32(key) % key_table.PAGES
+        return self._page
+
     def _put_in_page(self, key: bytes, value: Any) -> None:
-        number = _page_of(key)
+        number = self._page_of(key)
         page = with_value(self._pages.get(number) or b"", key, value)
         self._pages.put(number, page or None)
 
@@ -220,7 +229,7 @@ class Draft:
         old_ms, new_ms = _expiry_of(old), _expiry_of(new)
         if old_ms == new_ms:
             return
-        page = _page_of(key)
+        page = self._page_of(key)
         if old_ms is not None:
             number = expiry_bucket(old_ms, page)
             self._buckets.put(number, without_number(self._buckets.get(number), page) or None)
@@ -235,10 +244,6 @@ class Draft:
         if (name := _watch_name(key)) in self._watched:
             self._watched = self._watched.remove(name) or None
             self.writes += 1
-
-
-def _page_of(key: bytes) -> int:
-    return crc32(key) % key_table.PAGES
 
 
 def _expiry_of(stored: Stored | None) -> int | None:
@@ -318,6 +323,24 @@ def unbind(space: Keyspace, key: bytes) -> Keyspace:
     draft = _open(space)
     draft.unbind(key)
     return _close(draft, space)
+
+
+def load(state: Keyspace, key: bytes, kind: Kind) -> Collection:
+    """Return the collection at `key`, which is empty if the key is absent. Raises WrongType."""
+    value = value_at(state, key)
+    if value is None:
+        return Collection(kind)
+    if type(value) is not Collection or value.kind != kind:
+        raise WrongType
+    return value
+
+
+def store(state: Keyspace, key: bytes, value: Collection) -> Keyspace:
+    """Return a keyspace with `value` at `key`. Raises Refused if it has grown too large."""
+    count = len(value.items)
+    if count > ELEMENTS_MAX and value.kind in ("hash", "list") and not state.lifted:
+        raise Refused(f"a hash or list may have at most {ELEMENTS_MAX} elements")
+    return rebind(state, key, value) if count or value.kind == "stream" else unbind(state, key)
 
 
 def cleared(space: Keyspace) -> Keyspace:

@@ -19,8 +19,9 @@ def _spliced(
     held: Collection, start: int, stop: int, items: Sequence[bytes] = (), shift: int = 0
 ) -> Collection:
     """Return the list with `items` in place of a range, and `shift` added to its first index."""
-    flat = [b""] * (2 * len(items))
-    flat[1::2] = items
+    flat: list[bytes] = []
+    for item in items:
+        flat += b"", item
     return Collection("list", held.items.splice(start, stop, flat), EMPTY, held.first + shift)
 
 

@@ -167,7 +167,10 @@ class Redis(Machine[Keyspace, Any]):
         level = super().level_of(commands)
         if _LEVEL_VARIES.isdisjoint(map(type, commands)):
             return level
-        commands = [c for c in commands if type(c) in _LEVEL_VARIES]
+        # An expiry raises the level only as a time, and most are TTLs.
+        commands = [
+            c for c in commands if type(c) in _LEVEL_VARIES and getattr(c, "at_ms", 0) is not None
+        ]
         inside = [member(self, b) for c in commands if type(c) in NESTING for b in bodies_of(c)]
         inner = [command for _, command in inside]
         if any(number for number, _ in inside):

@@ -18,7 +18,7 @@ from typing import Any
 
 import msgspec
 
-from concur.machines.redis.tree import part
+from concur.machines.redis.tree import Tree, part
 from concur.machines.redis.values import Value
 
 LOOSE: Any = object()
@@ -53,8 +53,9 @@ def size_of(value: Any) -> int:
         return len(value)
     if type(value) is Expiring:
         return EXPIRY_BYTES + size_of(value.value)
-    size: int = COLLECTION_BYTES + value.items.volume + value.order.volume
-    return size
+    items: Tree = value.items
+    order: Tree = value.order
+    return COLLECTION_BYTES + items.volume + order.volume
 
 
 def _key_end(page: bytes, at: int) -> int:

@@ -228,11 +228,31 @@ class Tree:
 
     def put(self, key: bytes, value: bytes | None) -> "Tree":
         """Return the tree with `key` set to `value`, or removed if that is None."""
-        return _root(self._update([key], {key: value}))
+        return _root(self._put(key, value))
+
+    def _put(self, key: bytes, value: bytes | None) -> list["Tree"]:
+        if self.children:
+            at = self._child_for(key)
+            child = self.children[at]
+            return self._replaced(at, child._put(key, value))
+        if self.large:
+            return self._update([key], {key: value})
+        data, size = self.data, self.size
+        at = end = _seek(data, 0, key)
+        if at < len(data) and _string(data, at) == key:
+            end, size = _skip(data, at, 1), size - 1
+        pair = b"" if value is None else _packed((key, value))
+        data = b"".join((part(data, 0, at), pair, part(data, end, len(data))))
+        return _leaves_of(data, size if value is None else size + 1)
 
     def update(self, changes: Mapping[bytes, bytes | None]) -> "Tree":
         """Return the tree with each key of `changes` set to its value, or removed if it is None."""
-        return _root(self._update(sorted(changes), changes)) if changes else self
+        if len(changes) > 2:
+            return _root(self._update(sorted(changes), changes))
+        tree = self
+        for key, value in changes.items():
+            tree = tree.put(key, value)
+        return tree
 
     def _update(self, keys: list[bytes], changes: Mapping[bytes, bytes | None]) -> list["Tree"]:
         if not self.children:
@@ -240,10 +260,6 @@ class Tree:
                 return self._update_data(keys, changes)
             at, child = bisect_left(keys, self.first), Tree()
             return [*child._update(keys[:at], changes), self, *child._update(keys[at:], changes)]
-        if len(keys) == 1:
-            at = self._child_for(keys[0])
-            child = self.children[at]
-            return self._replaced(at, child._update(keys, changes))
         children, stop = list(self.children), len(keys)
         while stop:
             at = self._child_for(keys[stop - 1])
