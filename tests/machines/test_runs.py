@@ -1,5 +1,6 @@
 """Short commands share a draft of the store, and nothing shows that they do."""
 
+import tracemalloc
 from pathlib import Path
 from typing import Any
 
@@ -77,6 +78,19 @@ def test_every_version_stays_as_it_was() -> None:
         if number == 10:
             REDIS.capture(states[-1])
     assert states == expected
+
+
+def test_a_long_transaction_does_not_keep_the_values_that_it_overwrites() -> None:
+    state, _ = run(REDIS.initial(), m.Set(b"a", b""))
+    writes = [m.HashSet(b"%d" % (at % 200), ((b"f", bytes(3000)),)) for at in range(5000)]
+    transaction = m.Exec(tuple(map(REDIS.encode, writes)))
+    tracemalloc.start()
+    try:
+        run(state, transaction)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 5000 * 3000 / 2
 
 
 def test_the_apply_of_a_subclass_sees_every_command() -> None:

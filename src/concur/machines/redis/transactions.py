@@ -317,7 +317,9 @@ def run_calls(
     time since the expected results were computed.
     """
     after, results = state, []
-    for page in calls:
+    for count, page in enumerate(calls):
+        if count == 1:  # otherwise `state` would keep every value that later pages overwrite
+            keyspace.settle(after)
         commands, key_counts = zip(*[_plain(machine, body) for body, _ in page], strict=True)
         ahead: deque[bytes] = deque()  # results of the calls that `after` already includes
         for at, (body, expected) in enumerate(page):
