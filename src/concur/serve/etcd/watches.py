@@ -404,7 +404,10 @@ class WatchHub:
                         if shared != (own := (watcher.id, watcher.fragment)):
                             shared, responses = own, self._responses(watcher, parts, end - 1)
                         watcher.send(responses, end - 1)
-                    watcher.stream.call.connection.flow.release(watcher.stream.call)
+                    flow = watcher.stream.call.connection.flow
+                    flow.release(watcher.stream.call)
+                    if size > SMALL_BYTES:  # the next round may come before the next flush
+                        flow.update()
                 if not watcher.synced:
                     self._place(watcher)
             if not number % step:
