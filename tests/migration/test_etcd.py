@@ -76,7 +76,7 @@ def test_an_import_keeps_revisions_versions_and_leases(old, ours):
     for id, ttl_s in ((LEASE, 900), (7, 800)):
         lease = call(ours, "Lease/LeaseTimeToLive", ID=id)
         assert 0 < lease.TTL <= lease.grantedTTL == ttl_s
-    assert 10**9 < call(ours, "Lease/LeaseRevoke", ID=LEASE).header.revision < 2 * 10**9
+    assert 10**12 < call(ours, "Lease/LeaseRevoke", ID=LEASE).header.revision < 2 * 10**12
     assert items(ours) == [item for item in items(old) if "lease" not in item]
 
 

@@ -93,10 +93,30 @@ def first_revision(backup, founded_ms):
 
 @pytest.mark.parametrize(
     ("age_ms", "revision"),
-    [(-(10**9), 10**9 + 7), (0, 10**9 + 7), (5000, 10**9 + 5 * 10**6), (10**12, 10**9 + 10**13)],
+    [(-(10**9), 10**12), (0, 10**12), (5000, 10**12 + 5 * 10**6), (10**12, 91 * 10**12)],
 )
 def test_an_import_raises_the_revision_with_its_age_and_by_a_bounded_amount(age_ms, revision):
     assert first_revision(files.verify(IMPORT), IMPORTED_MS + age_ms) == revision
+
+
+def test_sequences_do_not_repeat_when_an_import_is_restored_twice(tmp_path):
+    machine, issued = Embedded(), [0]
+    header = replace(files.verify(IMPORT).header, created="")
+    backup = files.save(files.contents(header, machine, machine.initial()), tmp_path / "import")
+
+    async def scenario():
+        for folder in "ab":
+            async with Named(tmp_path / folder, ("x",), machine=machine.name) as cluster:
+                await asyncio.sleep(0.05)  # more than `sequence.LEAD` microseconds
+                seed.install(backup, tmp_path / folder / "x")
+                await cluster.start()
+                async with aio.connect(cluster.nodes) as node:
+                    for cache in (1, 1 << 32):
+                        value = await node.sequence("orders", cache=cache).next()
+                        assert issued[-1] < value < 10**14
+                        issued.append(value)
+
+    play(scenario)
 
 
 def test_an_import_of_an_earlier_release_jumps_as_it_did_then():

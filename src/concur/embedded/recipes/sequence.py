@@ -4,8 +4,9 @@ A sequence is one counter. A node reserves a block of values by adding to it, an
 only once that addition has committed. A reservation is never undone, so a crash leaves a gap.
 
 A restore takes the counter back, or loses it, but the store's revision jumps to the time in
-microseconds. A restored store therefore hands out no value below its revision. Its blocks start at
-one value and double, so that unused values cannot outrun the time to which the next restore jumps.
+microseconds (for an import, `RESTORED` plus its age). A restored store therefore hands out no value
+below its revision. Its blocks start at one value and double, so that unused values cannot outrun
+the time to which the next restore jumps.
 """
 
 import asyncio
@@ -18,13 +19,12 @@ from concur.embedded.recipes.base import Recipe
 from concur.embedded.recipes.support import unchanged
 from concur.errors import whole
 from concur.machines.coordination import Add, Compare, Put, Txn
+from concur.machines.coordination.machine import RESTORED
 
 if TYPE_CHECKING:
     from concur.embedded.handle import AsyncNode
 
 CACHE_MAX = 1 << 32
-RESTORED = 10**12
-"""A store reaches this revision only through a restore."""
 LEAD = 1 << 14
 """How far a counter is raised above the revision, so that this is seldom needed."""
 

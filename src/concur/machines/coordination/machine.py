@@ -20,6 +20,8 @@ from concur.machines.frames import FrameReader, frame_pieces, joined
 EXPIRED_MAX = 1000
 """Maximum number of leases that one tick expires. The next tick continues."""
 
+RESTORED = 10**12
+"""A store reaches this revision only through a restore."""
 RESTORE_GAP = 10**9
 """The least that a restore adds to the revision, whatever the clock says. Replicas apply it again
 at each start until they have a snapshot, so it is part of the storage format.

@@ -32,7 +32,7 @@ from concur.base import Protocol
 from concur.errors import BadInput
 from concur.machines.base import Machine
 from concur.machines.batch import Batch
-from concur.machines.coordination.machine import RESTORE_GAP
+from concur.machines.coordination.machine import RESTORE_GAP, RESTORED
 from concur.machines.lock import Lock
 from concur.messages import encode
 from concur.serve.backup import file as files
@@ -55,8 +55,10 @@ CHUNK_BYTES = 512 << 10  # nodes of release 0.2 accept answers of at most 1 MiB
 RETRY_S = 0.25
 RECENT_S = 3600
 """After this time, the clock is well over `RESTORE_GAP` ahead of a restored store's revision."""
-IMPORT_AGE_MS_MAX = 10**10
-"""The age from which an import's first revision stops growing. It is part of the storage format."""
+IMPORT_AGE_MS_MAX = 9 * 10**10
+"""The age from which an import's first revision stops growing, which leaves 9 * 10**12 revisions
+of 14 digits. It is part of the storage format.
+"""
 
 
 class Seed(NamedTuple):
@@ -89,10 +91,12 @@ def _import_time_ms(header: files.Header, founded_ms: int) -> int:
 
     A restore raises the revision to the time in microseconds. Unix time would give it 16 digits,
     and the JSON libraries of Lua round to 14. The import's age takes its place, so that a second
-    cluster from the same file still starts above the revisions of the first.
+    cluster from the same file still starts above the revisions of the first. The scale starts no
+    lower than `RESTORED`, by which sequences recognise a restore.
     """
     age_ms = founded_ms - 1000 * int(datetime.fromisoformat(header.created).timestamp())
-    return (header.imported_revision + RESTORE_GAP) // 1000 + min(age_ms, IMPORT_AGE_MS_MAX)
+    start = max(header.imported_revision + RESTORE_GAP, RESTORED)
+    return start // 1000 + min(max(age_ms, 0), IMPORT_AGE_MS_MAX)
 
 
 def left_out(backup: Backup, config: NodeConfig, nodes: Mapping[str, str]) -> dict[str, str]:
