@@ -2,12 +2,14 @@
 
 import os
 from contextlib import closing
+from unittest.mock import patch
 
 import pytest
 from redis import Redis
 
 from concur.serve.net.addresses import split_address
 from concur.serve.redis.info import human_size
+from concur.serve.system.environment import env
 from tests.lifecycle.clusters import OK, founded
 from tests.lifecycle.load import encode
 from tests.migration.servers import redis_server
@@ -63,6 +65,13 @@ def test_the_values_describe_the_node():
         assert int(after["tcp_port"]) == split_address(host.redis)[1]
         assert int(after["process_id"]) == os.getpid()
         assert before["run_id"] == after["run_id"] != fields(site, other)["run_id"]
+
+
+def test_memory_fields_give_the_limit_of_the_node_and_no_ratio_to_alert_on():
+    with founded() as (site, host, *_), patch.object(env, "memory_limit", lambda: (1 << 30, "")):
+        memory = info(site, host, "memory")["Memory"]
+    assert memory["total_system_memory"] == str(1 << 30)
+    assert "mem_fragmentation_ratio" not in memory
 
 
 @needs("redis-server")

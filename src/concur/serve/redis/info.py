@@ -126,14 +126,13 @@ def _memory(conn: "RespConnection") -> Fields:
         "used_memory": used_bytes(state),
         "used_memory_rss": memory_use()[0],
         "used_memory_peak": gateway.statistics.peak_bytes(),
-        "total_system_memory": os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"),
+        "total_system_memory": env.memory_limit()[0],
         "maxmemory": state.quota,
     }
     fields: Fields = {}
     for name, size in sizes.items():
         fields |= {name: size, f"{name}_human": human_size(size)}
     fields["maxmemory_policy"] = "noeviction"
-    fields["mem_fragmentation_ratio"] = f"{sizes['used_memory_rss'] / sizes['used_memory']:.2f}"
     if not gateway.is_spare:
         fields["number_of_cached_scripts"] = key_counts(database(state, m.SCRIPTS))[0]
     return fields
