@@ -28,7 +28,7 @@ ANNOUNCED = 3
 QUOTAS = 4
 """The Redis quota, and settings that belong to the cluster."""
 DOMAINS = 5
-"""Keys that are placed across failure domains, and imports with a bounded revision."""
+"""Keys that are placed across failure domains, imports with a bounded revision, `AnyOverdue`."""
 
 USES_LEVEL = "uses_feature_level"
 """A node observes this, with a level, before it stores or sends what an earlier level would

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, QUOTAS
+from concur.features import ANNOUNCED, COLLECTIONS, DOMAINS, FIRST, LATEST, QUOTAS
 from concur.machines import Batch, MachineError, Redis
 from concur.machines import redis as r
 from concur.machines.batch import Checked
@@ -66,6 +66,7 @@ RELEASED = {
         Transfer(keys,overwrite,target,source,move) SetRange(key,offset,value)
         SetBits(key,fields) BitCombine(keys,operation) PopMany(keys,end,count)
         RandomKey(seed) KeyUsage(key) Mark()""",
+    DOMAINS: "AnyOverdue(now_ms,keys)",
 }
 
 

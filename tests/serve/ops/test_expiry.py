@@ -1,4 +1,4 @@
-"""No command sees a key whose deadline has clearly passed, although no leader has ticked."""
+"""No command sees a key whose deadline has passed, although no leader has ticked."""
 
 import asyncio
 
@@ -12,7 +12,6 @@ from concur.protocols.craq import CRAQ
 from concur.protocols.epaxos import EPaxos
 from concur.protocols.raft import Raft
 from concur.serve.client import AsyncClient
-from concur.serve.redis import ticks
 from concur.serve.redis.startup import TickPolicy
 from concur.serve.system.environment import env
 from tests.serve.memory import GENEROUS_S
@@ -81,9 +80,30 @@ def test_scripts_and_python_clients_that_write_just_after_a_deadline(tmp_path, j
     asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
 
 
-def test_reads_stay_out_of_the_log_while_no_key_is_overdue(tmp_path, jump, monkeypatch):
-    monkeypatch.setattr(ticks, "SLACK_MS", 0)  # every batch is checked
+@pytest.mark.parametrize("protocol", [Raft(), EPaxos(), CRAQ()], ids=lambda each: each.name)
+def test_reads_just_after_a_deadline_find_no_key(tmp_path, jump, protocol):
+    async def main():
+        async with (
+            nodes(tmp_path, protocol, 1, "redis") as cluster,
+            await AsyncClient.connect(tmp_path / "cluster") as client,
+            RedisClient.from_url(f"redis://{cluster.servers['r1'].config.listen.redis}") as redis,
+        ):
+            for read, expected in [
+                (lambda: client.read(Get(b"k")), None),
+                (lambda: redis.get("k"), None),
+                (lambda: redis.mget("other", "k"), [None, None]),
+                (lambda: redis.pipeline(False).get("other").ttl("k").execute(), [None, -2]),
+                (lambda: redis.pipeline().exists("k").execute(), [0]),
+                (lambda: redis.eval_ro("return redis.call('get', KEYS[1])", 1, "k"), None),
+            ]:
+                await redis.set("k", 41, px=10)
+                await asyncio.sleep(0.1)  # less than `SLACK_MS`
+                assert await read() == expected
 
+    asyncio.run(asyncio.wait_for(main(), GENEROUS_S))
+
+
+def test_reads_stay_out_of_the_log_while_no_key_is_overdue(tmp_path, jump):
     async def main():
         async with nodes(tmp_path, Raft(), 1, "redis") as cluster:
             server = cluster.servers["r1"]
@@ -100,7 +120,6 @@ def test_reads_stay_out_of_the_log_while_no_key_is_overdue(tmp_path, jump, monke
 @pytest.mark.parametrize("protocol", [EPaxos(), CRAQ()], ids=lambda each: each.name)
 @pytest.mark.parametrize("db", [0, 3])
 def test_checks_add_no_conflicts_where_those_cost_time(tmp_path, jump, monkeypatch, protocol, db):
-    monkeypatch.setattr(ticks, "SLACK_MS", 0)
     executed, apply = [], Batch.apply_steps
 
     def record(machine, state, commands):

@@ -1,12 +1,13 @@
 """The pipeline that the gateways, the Python client and the simulator share, without I/O."""
 
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
 
 from concur import EPaxos
 from concur.effects import Definite, Indefinite, Ok
-from concur.features import COLLECTIONS
+from concur.features import COLLECTIONS, DOMAINS, QUOTAS
 from concur.machines import MachineError, Redis
 from concur.machines import redis as m
 from concur.messages import encode
@@ -15,7 +16,7 @@ from concur.serve.pipeline.batch_pacer import GATHER_S
 from concur.serve.pipeline.room import OVER_QUOTA
 from concur.serve.pipeline.submission import HOLD_S
 from concur.serve.pipeline.throttle import LOG_FULL, POLL_S, WAIT_S_MAX
-from concur.serve.redis.ticks import RedisPreamble
+from concur.serve.redis.ticks import CHECKED_KEYS_MAX, RedisPreamble
 from tests.serve.pipeline.pipelines import Driver
 
 SET, GET, DELETE = m.Set(b"k", b"v"), m.Get(b"k"), m.Delete((b"k",))
@@ -121,12 +122,9 @@ def test_refusals_of_different_steps_keep_their_places():
     assert driver.answers[1:] == [0, MachineError("Full", "the disk of r1 is full"), 0]
 
 
-@pytest.mark.parametrize(
-    ("protocol", "question"),
-    [(None, m.Overdue(1_001_800)), (EPaxos(), m.KeyOverdue(1_001_800, b"k"))],
-)
-def test_a_read_of_an_overdue_key_is_repeated_even_if_the_clock_is_disputed(protocol, question):
-    driver = with_preamble(protocol)
+@pytest.mark.parametrize("protocol", [None, EPaxos()])
+def test_a_read_of_an_overdue_key_is_repeated_even_if_the_clock_is_disputed(protocol):
+    driver, question = with_preamble(protocol), m.KeyOverdue(1_002_000, b"k")
     driver.add(SET, EXPIRE, timed=True)
     driver.add(GET)
     driver.run()
@@ -137,7 +135,7 @@ def test_a_read_of_an_overdue_key_is_repeated_even_if_the_clock_is_disputed(prot
     assert driver.run() == [(question, GET), (m.Tick(1_002_000), GET)]
     assert driver.answers[2:] == [b"v", Definite("disputed"), None]
     driver.add(GET)
-    assert driver.run() == [(GET,)]
+    assert driver.run() == [(question, GET)]
 
 
 def test_a_batch_is_decoded_once_on_its_way_to_the_client_node():
@@ -159,20 +157,88 @@ def checked_just_now(protocol=None):
 
 
 @pytest.mark.parametrize("protocol", [None, EPaxos()])
-@pytest.mark.parametrize(
-    "command", [SET, GET, m.InDatabase(1, encode(SET)), m.Exec((encode(GET),))], ids=repr
-)
-def test_reads_and_plain_sets_need_no_time_after_a_recent_check(protocol, command):
-    driver = checked_just_now(protocol)
+@pytest.mark.parametrize("command", [SET, m.InDatabase(1, encode(SET))], ids=repr)
+def test_plain_sets_need_no_time(protocol, command):
+    driver = with_preamble(protocol)
     driver.add(command)
     assert driver.run() == [(command,)]
+
+
+def in_database(number, command):
+    return m.InDatabase(number, encode(command)) if number else command
+
+
+def submit(driver, commands, timed=False):
+    """Run `commands` as one batch, and return the batches that were sent and the results."""
+    results = []
+    driver.submitter.submit([*map(encode, commands)], timed, results.extend)
+    return driver.run(), [*map(driver.machine.decode_result, results)]
+
+
+READS_OF_K = {
+    "one": lambda within: [within(GET)],
+    "pipeline": lambda within: [m.Get(b"other"), within(m.StrLen(b"k")), m.Get(b"other")],
+    "keys": lambda within: [within(m.MGet((b"other", b"k")))],
+    "many": lambda within: [within(m.Exists((b"other",) * CHECKED_KEYS_MAX + (b"k",)))],
+    "transaction": lambda within: [m.Exec((encode(within(GET)),))],
+    "beside a write": lambda within: [m.Set(b"other", b""), within(GET)],
+}
+
+
+@pytest.mark.parametrize("protocol", [None, EPaxos()], ids=["raft", "epaxos"])
+@pytest.mark.parametrize("level", [QUOTAS, DOMAINS])
+@pytest.mark.parametrize("number", [0, 3])
+@pytest.mark.parametrize("name", READS_OF_K)
+def test_a_read_finds_its_key_until_the_deadline_and_no_longer(protocol, level, number, name):
+    driver, within = with_preamble(protocol), partial(in_database, number)
+    driver.gate.level, commands = level, READS_OF_K[name](within)
+    absent = submit(driver, commands)[1]
+    submit(driver, [within(m.SetWith(b"k", b"v", ttl_ms=125))], timed=True)
+    driver.wait(0.1245)
+    assert submit(driver, commands)[1] != absent
+    driver.wait(0.001)
+    assert submit(driver, commands)[1] == absent
+    assert submit(driver, [within(INCR), within(GET)])[1][1] is None
+
+
+@pytest.mark.parametrize("protocol", [None, EPaxos()], ids=["raft", "epaxos"])
+@pytest.mark.parametrize("level", [QUOTAS, DOMAINS])
+@pytest.mark.parametrize("name", ["one", "pipeline", "keys", "transaction"])
+def test_reads_stay_out_of_the_log_while_other_keys_are_overdue(protocol, level, name):
+    driver = with_preamble(protocol)
+    driver.gate.level = level
+    submit(driver, [m.SetWith(b"k", b"v", ttl_ms=9000), m.SetWith(b"x", b"", ttl_ms=1)], timed=True)
+    driver.wait(5)
+    (batch,), _ = submit(driver, READS_OF_K[name](lambda command: command))
+    assert driver.machine.read_only(batch)
+    assert driver.machine.inner.level_of(batch) <= level
+
+
+def test_a_renewal_in_flight_does_not_bring_back_a_key_that_a_read_found_gone():
+    driver = checked_just_now()
+    driver.wait(0.999)
+    driver.add(EXPIRE, timed=True)
+    driver.wait(GATHER_S)
+    renewal = driver.sent.pop()
+    driver.wait(0.002)
+    assert submit(driver, [GET])[1] == [None]
+    driver.sent.append(renewal)
+    driver.run()
+    assert submit(driver, [GET])[1] == [None]
+
+
+def test_a_read_of_all_keys_lags_by_a_bounded_time():
+    driver = checked_just_now()
+    driver.wait(1.3)
+    assert submit(driver, [m.KeysLike(b"*"), m.DbSize()])[1] == [(), 0]
 
 
 def test_a_write_carries_the_time_without_a_conflict_that_it_did_not_have():
     driver, many = checked_just_now(EPaxos()), m.MGet((b"a", b"b"))
     large = m.Append(b"n", bytes(3 << 20))
     for commands, ahead in [
-        ((INCR, SET, GET, many), m.DeleteOverdue(1_000_000, b"n")),
+        ((INCR, SET, m.Get(b"n")), m.DeleteOverdue(1_000_000, b"n")),
+        ((INCR, many), m.Tick(1_000_000)),
         ((large,), m.DeleteOverdue(1_000_000, b"n")),
         ((m.Delete((b"a", b"b")),), m.Tick(1_000_000)),
     ]:

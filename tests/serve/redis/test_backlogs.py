@@ -59,7 +59,6 @@ def test_commands_within_the_count_limits_do_not_use_level_4(tmp_path, monkeypat
             await one.pipeline().rpush("log", lookalike).lrange("log", 0, -1).execute()
             assert await one.lrem("log", 0, lookalike) == 1
             # A read that finds an overdue key is repeated behind a tick, which is a write.
-            monkeypatch.setattr(ticks, "SLACK_MS", 0)
             monkeypatch.setattr(
                 ticks.RedisPreamble, "confirm", lambda _, ahead, __: type(ahead[-1]) is m.Tick
             )

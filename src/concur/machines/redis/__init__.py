@@ -34,6 +34,7 @@ from concur.machines.redis.commands import (
     WRITES as WRITES,
     WRITTEN_MAX as WRITTEN_MAX,
     AnyExists as AnyExists,
+    AnyOverdue as AnyOverdue,
     Append as Append,
     Cas as Cas,
     Commit as Commit,

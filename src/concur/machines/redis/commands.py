@@ -9,7 +9,7 @@ from typing import Annotated, ClassVar, Literal
 
 import msgspec
 
-from concur.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, QUOTAS
+from concur.features import ANNOUNCED, COLLECTIONS, DOMAINS, FIRST, LATEST, QUOTAS
 from concur.machines.base import INT_MAX, INT_MIN, LongRunning, MachineCommand
 
 LENGTH_MAX = 8 << 20
@@ -122,6 +122,10 @@ class _Level4(Command, frozen=True):
     feature_level = QUOTAS
 
 
+class _Level5(Command, frozen=True):
+    feature_level = DOMAINS
+
+
 # --- read commands --------------------------------------------------------------------------------
 
 
@@ -169,6 +173,13 @@ class KeyOverdue(Overdue, frozen=True):
     """Return whether `key` exists by the log's time, but has expired by `now_ms`."""
 
     key: Key
+
+
+class AnyOverdue(_Level5, frozen=True):
+    """Return whether `KeyOverdue` holds for any of `keys`."""
+
+    now_ms: Now
+    keys: Keys
 
 
 class DeleteOverdue(KeyOverdue, frozen=True):
@@ -1183,7 +1194,7 @@ READS = (
     KeyOverdue, Usage, Length, ScanMembers, AnyExists, ListFind, SetContains, SetMembers, SetPick,
     SortedScores, SortedRank, SortedRange, SortedCount, StreamRange, StreamRead, GroupReady,
     PendingSummary, PendingRange, ConsumerInfo, StreamInfo, Combine, CombineCount, Pick, RandomKey,
-    KeyUsage, GetBits, BitCount, BitPosition,
+    KeyUsage, GetBits, BitCount, BitPosition, AnyOverdue,
 )  # fmt: skip
 WRITES = (
     Set, SetWith, MSet, Delete, GetDelete, IncrBy, Append, Cas, Expire, FlushAll, Tick, Exec,

@@ -183,6 +183,13 @@ def _key_overdue(state: Keyspace, c: cmd.KeyOverdue) -> Applied:
     return state, state.now_ms < _end(keyspace.expiry_at(state, c.key)) <= c.now_ms
 
 
+def _any_overdue(state: Keyspace, c: cmd.AnyOverdue) -> Applied:
+    if not state.expiring:
+        return state, False
+    deadlines = [keyspace.expiry_at(state, key) for key in c.keys]
+    return state, any(state.now_ms < at_ms <= c.now_ms for at_ms in deadlines if at_ms is not None)
+
+
 def _delete_overdue(state: Keyspace, c: cmd.DeleteOverdue) -> Applied:
     return unbind(state, c.key) if _key_overdue(state, c)[1] else state, None
 
@@ -206,5 +213,6 @@ HANDLERS: Handlers = {
     cmd.FlushAll: _flush_all, cmd.FlushDb: _flush_db, cmd.Mark: _mark, cmd.Watch: watch_keys,
     cmd.Stamps: _stamps, cmd.Publish: _publish, cmd.Published: _published, cmd.Tick: _tick,
     cmd.Overdue: _overdue, cmd.KeyOverdue: _key_overdue, cmd.DeleteOverdue: _delete_overdue,
+    cmd.AnyOverdue: _any_overdue,
     cmd.Copy: lambda state, c: _transfer(state, cmd.Transfer(c.keys, c.overwrite)),
 }  # fmt: skip

@@ -52,7 +52,7 @@ _Place = tuple[int, bytes]  # a database and a key
 
 _MACHINE = Redis()
 _NEW = {k for k in Redis.commands if k.feature_level >= QUOTAS and {"key", "keys"} & set(dir(k))}
-_COUNTED = VARIABLE | _NEW | {m.Scan, m.KeysLike, m.ListPop}
+_COUNTED = VARIABLE | (_NEW - {m.AnyOverdue}) | {m.Scan, m.KeysLike, m.ListPop}
 _REMOVALS = {m.ListRemove, m.SortedRemoveRange}
 _TRANSACTIONS = {m.Exec, m.ExecIf}
 _RELEVANT = _COUNTED | _TRANSACTIONS | {m.InDatabase}
@@ -88,7 +88,8 @@ class Exemptions:
             return
         slices = self._gateway.takes_long()
         kinds = _COUNTED if slices else _REMOVALS
-        is_free = slices and max(gate.used, _MACHINE.level_of(batch.commands)) >= QUOTAS
+        needed = _MACHINE.level_of(batch.commands[batch.ahead :])
+        is_free = slices and max(gate.used, needed) >= QUOTAS
         only_reads = gate.machine.read_only(batch.commands)
         state = self._gateway.state()
         bodies, commands = list(batch.bodies), list(batch.commands)

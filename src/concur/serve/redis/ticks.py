@@ -5,23 +5,26 @@ hours old. For both the gateway and the Python client, `RedisPreamble` therefore
 the start of a batch of writes, and checks a batch of reads for overdue keys.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from types import NoneType
 from typing import Any
 
 from concur.base import Protocol
-from concur.features import ANNOUNCED
+from concur.features import ANNOUNCED, DOMAINS
 from concur.machines import Batch, Redis
 from concur.machines.batch import Malformed
 from concur.machines.redis import commands as m
-from concur.machines.redis.keyspace import Keyspace, advance, due
+from concur.machines.redis.keyspace import EXPIRY_SHIFT, Keyspace, advance, due
 from concur.machines.redis.transactions import member, members_of
 from concur.messages import encode
 from concur.parts.batching import COMMAND_BYTES_MAX
 from concur.serve.pipeline.gate import Gate
 
 SLACK_MS = 200
-"""How far the log's time may lag when a read checks it, and for how long a check holds."""
+"""How far the log's time may lag for a read of all keys, and for a local read."""
+
+CHECKED_KEYS_MAX = 1 << 14
+"""The most keys that a batch of reads checks by name. It asks about the whole store beyond that."""
 
 BY_KEY_BYTES_MAX = 2 << 20
 """The largest batch that is sure to have room for a check of each key."""
@@ -35,7 +38,11 @@ TIMED = (m.SetWith, m.Expire, m.GetExpire)
 _TIMELESS = frozenset((m.Set, m.Publish, Malformed, NoneType))
 """Commands whose effect and result do not depend on which keys have expired."""
 
-_NO_TIME_NEEDED = _TIMELESS | frozenset(m.READS)
+_READS_OF_KEY = frozenset(kind for kind in m.READS if "key" in kind.__struct_fields__)
+_READS_OF_KEYS = frozenset(kind for kind in m.READS if "keys" in kind.__struct_fields__)
+_READS_OF_ALL = frozenset((m.DbSize, m.Scan, m.KeysLike, m.RandomKey))
+
+_FALSE = encode(False)
 
 
 def sets_expiry(command: Any) -> bool:
@@ -70,17 +77,17 @@ def caught_up(state: Any, now_ms: int) -> Any:
 
 
 class RedisPreamble:
-    """Ensures that a write meets no expired key, and a read none older than twice `SLACK_MS`.
+    """Ensures that no command meets a key that it names and whose deadline has passed.
 
     The leader's periodic ticks do not ensure that: they are late, they stop during any outage, and
     a request can overtake the first one after it. Nor does a local replica, which may lag.
 
-    A write that joined an expired key would be deleted with it. Every batch with a write that
-    depends on a key therefore starts with a tick. Reads should stay out of the log. Unless a check
-    has succeeded within `SLACK_MS`, they ask `Overdue`, and only then are repeated after a tick.
+    A batch with a write starts with a tick, unless nothing in it depends on a key. A batch of reads
+    should stay out of the log. It asks whether one of its keys is overdue, and only then is
+    repeated after a tick. It may not just hide the key, which a renewal in flight could bring back.
 
-    Those checks conflict with all commands. With a conflict-aware protocol, a batch therefore
-    checks its keys one by one, unless a command that needs a check conflicts with all keys anyway.
+    A tick conflicts with all commands. With a conflict-aware protocol, a batch therefore checks
+    its keys one by one, unless a command that needs a check conflicts with all keys anyway.
 
     `lifts` returns whether a batch also needs `LiftLimits`.
     """
@@ -90,9 +97,10 @@ class RedisPreamble:
         lifts: Callable[[tuple[Any, ...]], bool] = lambda commands: False,
     ) -> None:  # fmt: skip
         self._gate, self._clock_ms, self._lifts = gate, clock_ms, lifts
+        self._redis = gate.machine.inner
         self._expires = expires_keys(protocol, gate.machine)
         self._by_key = protocol.tags.conflict_aware
-        self._checked_ms = -SLACK_MS  # when the last successful check of all keys was sent
+        self._ticked_ms = -SLACK_MS  # the time of the last tick that was executed
 
     def before(self, commands: tuple[Any, ...], size: int, timed: bool) -> list[Any]:
         """Return the commands that precede a batch."""
@@ -101,66 +109,91 @@ class RedisPreamble:
             return [*lift, tick(self._clock_ms())]
         if not self._expires:
             return lift
-        now_ms, exposed = self._clock_ms(), commands
-        if 0 <= now_ms - self._checked_ms < SLACK_MS:
-            if _NO_TIME_NEEDED.issuperset(map(type, commands)):
-                return lift
-            if not self._by_key:
-                return [*lift, tick(now_ms)] if any(map(self._needs_time, commands)) else lift
-            if not (exposed := tuple(filter(self._needs_time, commands))):
-                return lift
-        if self._gate.machine.read_only(exposed):
-            overdue_ms = max(now_ms - SLACK_MS, 0)
-            checks = self._each_key(m.KeyOverdue, overdue_ms, exposed, size)
-            return lift + ([m.Overdue(overdue_ms)] if checks is None else checks)
-        checks = self._each_key(m.DeleteOverdue, max(now_ms, 0), exposed, size)
-        return lift + ([tick(now_ms)] if checks is None else checks)
+        now_ms = max(self._clock_ms(), 0)
+        if lift or not self._gate.machine.read_only(commands):
+            return lift + self._before_writes(commands, size, now_ms)
+        if self._gate.level < ANNOUNCED:  # some node knows none of the questions
+            return [tick(now_ms)] if self.is_due() else []
+        return self._before_reads(commands, size, now_ms)
 
     def is_due(self) -> bool:
-        """Return whether no check of all keys has succeeded within `SLACK_MS`."""
-        return not 0 <= self._clock_ms() - self._checked_ms < SLACK_MS
+        """Return whether no batch has carried a tick within `SLACK_MS`."""
+        return not 0 <= self._clock_ms() - self._ticked_ms < SLACK_MS
 
     def confirm(self, preamble: tuple[Any, ...], results: list[bytes]) -> bool:
         """Return False if a batch of reads may have seen an overdue key."""
-        last = preamble[-1]
-        if type(last) is m.Tick:
-            self._checked_ms = last.now_ms
-        elif self._gate.machine.read_only(preamble):
-            # A node that is too old to know the question does not answer False either.
-            if set(results[: len(preamble)]) != {encode(False)}:
-                return False
-            if type(last) is m.Overdue:
-                self._checked_ms = last.now_ms + SLACK_MS
-        return True
+        if type(last := preamble[-1]) is m.Tick:
+            self._ticked_ms = last.now_ms
+            return True
+        # A node that is too old to know the question does not answer False either.
+        is_clear = results[: len(preamble)] == [_FALSE] * len(preamble)
+        return is_clear or not self._gate.machine.read_only(preamble)
 
-    def _needs_time(self, command: Any) -> bool:
-        """Return whether `command` is a write that depends on which keys have expired."""
-        redis = self._gate.machine.inner
-        inner = _without_database(redis, command)
-        return type(inner) not in _TIMELESS and not redis.read_only(inner)
-
-    def _each_key(
-        self, kind: type[m.KeyOverdue], now_ms: int, commands: Sequence[Any], size: int
-    ) -> list[Any] | None:
-        """Return a check for each key that `commands` depend on, or None to check all keys."""
+    def _before_writes(self, commands: tuple[Any, ...], size: int, now_ms: int) -> list[Any]:
+        """Return the commands that remove the overdue keys of a batch that enters the log."""
+        redis = self._redis
+        if _TIMELESS.issuperset(map(type, commands)):
+            return []
+        exposed = (c for c in commands if type(_without_database(redis, c)) not in _TIMELESS)
         if not self._by_key or self._gate.level < ANNOUNCED:
-            return None
-        redis = self._gate.machine.inner
-        keys: dict[Any, None] = {
-            redis.key(each): None
-            for each in commands
-            if type(_without_database(redis, each)) not in _TIMELESS
-        }
+            return [tick(now_ms)] if any(True for _ in exposed) else []
+        keys: dict[Any, None] = dict.fromkeys(map(redis.key, exposed))
         if None in keys:
-            return None
-        checks = [
-            m.InDatabase(key[0], encode(kind(now_ms, key[1])))
-            if type(key) is tuple
-            else kind(now_ms, key)
-            for key in keys
-        ]
-        fits = size <= BY_KEY_BYTES_MAX or size + len(encode(checks)) <= BATCH_BYTES_MAX
-        return checks if fits else None
+            return [tick(now_ms)]
+        places = [key if type(key) is tuple else (0, key) for key in keys]
+        checks = [_in_database(number, m.DeleteOverdue(now_ms, key)) for number, key in places]
+        return checks if _fit(checks, size) else [tick(now_ms)]
+
+    def _before_reads(self, commands: tuple[Any, ...], size: int, now_ms: int) -> list[Any]:
+        """Return the questions whose answers show whether `commands` meet an overdue key."""
+        if len(commands) == 1 and type(commands[0]) in _READS_OF_KEY:
+            checks: list[Any] = [m.KeyOverdue(now_ms, commands[0].key)]
+            return checks if _fit(checks, size) else [_any_key_overdue(now_ms)]
+        named, reads_all = _keys_read(self._redis, commands)
+        if sum(map(len, named.values())) > CHECKED_KEYS_MAX:
+            return [_any_key_overdue(now_ms)]
+        singly = self._gate.level < DOMAINS or (
+            self._by_key and None not in map(self._redis.key, commands)
+        )
+        checks = [m.Overdue(max(now_ms - SLACK_MS, 0))] if reads_all else []
+        for number, keys in named.items():
+            if singly:
+                distinct = dict.fromkeys(keys)
+                checks += [_in_database(number, m.KeyOverdue(now_ms, key)) for key in distinct]
+            else:
+                checks.append(_in_database(number, m.AnyOverdue(now_ms, tuple(keys))))
+        return checks if _fit(checks, size) else [_any_key_overdue(now_ms)]
+
+
+def _keys_read(redis: Any, commands: tuple[Any, ...]) -> tuple[dict[int, list[bytes]], bool]:
+    """Return the keys that the reads `commands` name, by database, and whether one reads all."""
+    if _READS_OF_KEY.issuperset(map(type, commands)):
+        return {0: [each.key for each in commands]} if commands else {}, False
+    named: dict[int, list[bytes]] = {}
+    reads_all = False
+    for command in commands:
+        for number, each in members_of(redis, command):
+            if type(each) in _READS_OF_KEY:
+                named.setdefault(number, []).append(each.key)
+            elif type(each) in _READS_OF_KEYS and each.keys:
+                named.setdefault(number, []).extend(each.keys)
+            elif type(each) in _READS_OF_ALL:
+                reads_all = True
+    return named, reads_all
+
+
+def _any_key_overdue(now_ms: int) -> m.Overdue:
+    """Return a question about the whole store. `Overdue` rounds its time down, so this adds."""
+    return m.Overdue(now_ms + (1 << EXPIRY_SHIFT))
+
+
+def _fit(checks: list[Any], size: int) -> bool:
+    """Return whether a batch of `size` bytes has room for `checks`."""
+    return size <= BY_KEY_BYTES_MAX or size + len(encode(checks)) <= BATCH_BYTES_MAX
+
+
+def _in_database(number: int, command: Any) -> Any:
+    return m.InDatabase(number, encode(command)) if number else command
 
 
 def _without_database(redis: Any, command: Any) -> Any:
