@@ -78,7 +78,9 @@ def test_memory_fields_give_the_limit_of_the_node_and_no_ratio_to_alert_on():
 def test_fields_are_in_the_same_sections_as_in_redis(tmp_path):
     with founded() as (site, host, *_):
         ours = info(site, host)
-    del ours["Concur"], ours["Server"]["concur_version"], ours["Clients"]["clients_held_bytes"]
+    del ours["Concur"], ours["Server"]["concur_version"]
+    for name in ("clients_held_bytes", "clients_held_bytes_max", "clients_waiting_for_memory"):
+        del ours["Clients"][name]
     with redis_server(tmp_path) as port, Redis("127.0.0.1", port) as redis:
         redis.set("key", 1)
         for title, section in ours.items():

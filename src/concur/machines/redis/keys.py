@@ -186,8 +186,10 @@ def _key_overdue(state: Keyspace, c: cmd.KeyOverdue) -> Applied:
 def _any_overdue(state: Keyspace, c: cmd.AnyOverdue) -> Applied:
     if not state.expiring:
         return state, False
-    deadlines = [keyspace.expiry_at(state, key) for key in c.keys]
-    return state, any(state.now_ms < at_ms <= c.now_ms for at_ms in deadlines if at_ms is not None)
+    for key in c.keys:
+        if (at_ms := keyspace.expiry_at(state, key)) and state.now_ms < at_ms <= c.now_ms:
+            return state, True
+    return state, False
 
 
 def _delete_overdue(state: Keyspace, c: cmd.DeleteOverdue) -> Applied:

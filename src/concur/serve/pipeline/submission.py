@@ -98,7 +98,10 @@ class Preamble(typing.Protocol):
     """The commands that a machine needs ahead of a batch. Clients never see their results."""
 
     def before(self, commands: tuple[Any, ...], size: int, timed: bool) -> list[Any]:
-        """Return what precedes `commands`, which have `size` bytes, and if `timed` set a TTL."""
+        """Return what precedes `commands`, which have `size` bytes, and if `timed` set a TTL.
+
+        It may consist of reads only if `commands` do, since their batch may be repeated.
+        """
 
     def is_due(self) -> bool:
         """Return whether a preamble is worth sending although all later commands are refused."""
@@ -252,7 +255,7 @@ class Submitter:
             needed = inner.level_of(commands := batch.accepted(batch.commands))
         # Every release that knows the mark understands the Redis commands that preceded it.
         marks = gate.level >= ANNOUNCED and (needed >= ANNOUNCED or type(inner) is not Redis)
-        if not (marks or needed > gate.used) or self._machine.read_only(commands):
+        if not (marks or needed > gate.used) or self._only_reads(batch, commands):
             return None
         if needed > gate.used:
             gate.use(needed)
@@ -260,6 +263,11 @@ class Submitter:
             inside = {type(c) for outer in commands for _, c in members_of(inner, outer)}
             batch.may_set_quota = not inside.isdisjoint((SetQuota, LongExec, LongCommit))
         return needed if marks else None
+
+    def _only_reads(self, batch: Submission, accepted: Any) -> bool:
+        """Return whether the `accepted` commands of `batch` are reads. A preamble shows that."""
+        read_only = self._machine.read_only
+        return (batch.ahead > 0 and read_only(batch.commands[: batch.ahead])) or read_only(accepted)
 
     def _finish(self, batch: Submission, sent: int, results: Results) -> None:
         if batch.stop:

@@ -110,11 +110,13 @@ class RedisPreamble:
         if not self._expires:
             return lift
         now_ms = max(self._clock_ms(), 0)
-        if lift or not self._gate.machine.read_only(commands):
+        is_simple = _READS_OF_KEY.issuperset(map(type, commands))  # the usual case, and faster
+        if lift or not (is_simple or self._gate.machine.read_only(commands)):
             return lift + self._before_writes(commands, size, now_ms)
         if self._gate.level < ANNOUNCED:  # some node knows none of the questions
             return [tick(now_ms)] if self.is_due() else []
-        return self._before_reads(commands, size, now_ms)
+        checks = self._before_reads(commands, is_simple, now_ms)
+        return checks if _fit(checks, size) else [_any_key_overdue(now_ms)]
 
     def is_due(self) -> bool:
         """Return whether no batch has carried a tick within `SLACK_MS`."""
@@ -124,7 +126,6 @@ class RedisPreamble:
         """Return False if a batch of reads may have seen an overdue key."""
         if type(last := preamble[-1]) is m.Tick:
             self._ticked_ms = last.now_ms
-            return True
         # A node that is too old to know the question does not answer False either.
         is_clear = results[: len(preamble)] == [_FALSE] * len(preamble)
         return is_clear or not self._gate.machine.read_only(preamble)
@@ -144,31 +145,31 @@ class RedisPreamble:
         checks = [_in_database(number, m.DeleteOverdue(now_ms, key)) for number, key in places]
         return checks if _fit(checks, size) else [tick(now_ms)]
 
-    def _before_reads(self, commands: tuple[Any, ...], size: int, now_ms: int) -> list[Any]:
+    def _before_reads(self, commands: tuple[Any, ...], is_simple: bool, now_ms: int) -> list[Any]:
         """Return the questions whose answers show whether `commands` meet an overdue key."""
-        if len(commands) == 1 and type(commands[0]) in _READS_OF_KEY:
-            checks: list[Any] = [m.KeyOverdue(now_ms, commands[0].key)]
-            return checks if _fit(checks, size) else [_any_key_overdue(now_ms)]
-        named, reads_all = _keys_read(self._redis, commands)
+        if is_simple and len(commands) <= 1:
+            return [m.KeyOverdue(now_ms, each.key) for each in commands]
+        if is_simple:
+            named, reads_all = {0: [each.key for each in commands]}, False
+        else:
+            named, reads_all = _keys_read(self._redis, commands)
         if sum(map(len, named.values())) > CHECKED_KEYS_MAX:
             return [_any_key_overdue(now_ms)]
         singly = self._gate.level < DOMAINS or (
             self._by_key and None not in map(self._redis.key, commands)
         )
-        checks = [m.Overdue(max(now_ms - SLACK_MS, 0))] if reads_all else []
+        checks: list[Any] = [m.Overdue(max(now_ms - SLACK_MS, 0))] if reads_all else []
         for number, keys in named.items():
             if singly:
                 distinct = dict.fromkeys(keys)
                 checks += [_in_database(number, m.KeyOverdue(now_ms, key)) for key in distinct]
             else:
                 checks.append(_in_database(number, m.AnyOverdue(now_ms, tuple(keys))))
-        return checks if _fit(checks, size) else [_any_key_overdue(now_ms)]
+        return checks
 
 
 def _keys_read(redis: Any, commands: tuple[Any, ...]) -> tuple[dict[int, list[bytes]], bool]:
     """Return the keys that the reads `commands` name, by database, and whether one reads all."""
-    if _READS_OF_KEY.issuperset(map(type, commands)):
-        return {0: [each.key for each in commands]} if commands else {}, False
     named: dict[int, list[bytes]] = {}
     reads_all = False
     for command in commands:
