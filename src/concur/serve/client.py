@@ -164,6 +164,7 @@ class AsyncClient:
     ) -> None:
         login = credentials(name, password, description.group)
         self._role = Role.ADMIN  # until a node with users says otherwise
+        self._roles: dict[str, Role] = {}  # what each node has said
         self._pid = os.getpid()
         self.description = description
         self.protocol = description.make_protocol(protocol)
@@ -354,6 +355,7 @@ class AsyncClient:
     def _on_link(self, id: str, up: bool) -> None:
         if up and id in self.description.nodes:
             self._role = Role.__members__.get(self._transport.role_at(id).upper(), Role.ADMIN)
+            self._roles[id] = self._role
             self._transport.send(ROUTE, self._id, id, "", encode(Gossip(None)))
             self._transport.flush()
 
@@ -394,7 +396,18 @@ class AsyncClient:
         if self._role < (needed := role_of(self.machine, command)):
             raise AccessDenied(
                 f"{type(command).__name__} needs the role {needed}, but the user has {self._role}"
+                + self._differences_in_users()
             )
+
+    def _differences_in_users(self) -> str:
+        """Return what to append to an error if nodes refuse the client or differ on its role."""
+        found = [f"{node} denies access: {why!r}" for node, why in self._transport.denials.items()]
+        roles = {node: role for node, role in self._roles.items() if node in self.description.nodes}
+        if len(set(roles.values())) > 1:
+            found += [f"{node} grants the role {role}" for node, role in roles.items()]
+        if not found:
+            return ""
+        return f"; {', '.join(sorted(found))}; give every node the same [users] and passwords"
 
     async def _search(self, listed: dict[str, str]) -> None:
         """Whenever no majority is reachable, find out what redialling cannot."""
@@ -701,9 +714,11 @@ class AsyncClient:
         elif isinstance(answer, Ok):  # the machine's error for the whole batch
             future.set_result(answer.result)
         elif isinstance(answer, Definite):
-            future.set_exception(DefiniteError(rejection_message(answer, self._batch)))
+            why = rejection_message(answer, self._batch)
+            future.set_exception(DefiniteError(why + self._differences_in_users()))
         else:
-            future.set_exception((DefiniteError if read else IndefiniteError)(answer.error))
+            kind = DefiniteError if read else IndefiniteError
+            future.set_exception(kind(answer.error + self._differences_in_users()))
 
     def _invoke_if_open(self, batch: bytes, done: Callable[[Outcome], None]) -> None:
         if self._closed:  # the batch has waited for room in the log or in the session

@@ -84,7 +84,7 @@ from concur.serve.net.addresses import split_address
 from concur.serve.net.login import Credentials
 from concur.serve.system.paths import expand
 from concur.serve.system.shared_file import check_unshared, specialise
-from concur.serve.users.table import FIRST_GROUP
+from concur.serve.users.table import FIRST_GROUP, Role
 from concur.status import status_problem
 
 NODES_MAX = 100
@@ -392,10 +392,23 @@ def _users_in(plain: dict[str, Any], where: str) -> dict[str, UserEntry] | None:
     users = {}
     for name, table in _convert(plain["users"], dict[str, Any], f"{where}: users.").items():
         check_name(name, f"{where}: user")
-        if isinstance(table, dict):
-            _check_known(table, UserEntry, f"{where}: users.{name}")
+        _check_user_form(table, f"{where}: users.{name}")
         users[name] = _convert(table, UserEntry, f"{where}: users.{name}.")
     return users
+
+
+def _check_user_form(table: Any, where: str) -> None:
+    """Raise BadInput, with the expected form, for the usual mistakes in a user's entry."""
+    if not isinstance(table, dict):  # the value is not shown: it may be a password
+        raise BadInput(f'{where}: expected a table, as in {{ role = "read", password_file = "F" }}')
+    _check_known(table, UserEntry, where)
+    roles = [str(role) for role in Role if role is not Role.ANYONE]
+    if table.get("role") not in roles:
+        given = f"{table['role']!r:.60}" if "role" in table else "missing"
+        raise BadInput(f"{where}.role: {given}, expected one of {', '.join(roles)}")
+    groups = table.get("groups", [])
+    if not (isinstance(groups, list) and all(isinstance(group, str) for group in groups)):
+        raise BadInput(f'{where}.groups: {groups!r:.200}, expected a list, as in ["{FIRST_GROUP}"]')
 
 
 def _convert(plain: Any, kind: Any, prefix: str) -> Any:
@@ -489,7 +502,8 @@ def _check_users(config: NodeConfig, where: str) -> None:
     if security.password_file:
         raise BadInput(
             f"{where}: both [users] and security.password_file; move it to a user named default, "
-            'for whom AUTH needs no name, with role = "admin" and every group'
+            'for whom AUTH needs no name: default = { role = "write", password_file = '
+            f'"{security.password_file}" }}'
         )
     if not (security.certificate or security.peer_password_file):
         raise BadInput(

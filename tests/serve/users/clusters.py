@@ -15,6 +15,11 @@ from tests.serve.named import Named, addresses
 ROLES = ("monitor", "read", "write", "admin")
 PEER_PASSWORD = "secret-of-the-peers"
 GENEROUS_S = 60
+NOTHING = dict.fromkeys(
+    ("addresses", "directory", "token_file", "authority", "node", "user", "password_file",
+     "certificate", "key")
+)  # fmt: skip
+"""The options of `Nodes`, all unset."""
 
 
 def password(user):
@@ -109,6 +114,13 @@ class Guarded(Named):
     async def token(self, user, tls=None):
         login = {"name": user, "password": password(user)}
         return (await self.etcd("auth/authenticate", login, tls=tls))["token"]
+
+
+def with_outsider(folder, machine):
+    users = {role: entry(role) for role in ROLES}
+    users["outsider"] = entry("outsider", "admin", groups=["other"])
+    groups = {"other": {"protocol": "raft", "machine": "kv", "directory": "{node}-other"}}
+    return Guarded(folder, machine=machine, users=users, groups=groups)
 
 
 def basic(user, secret):

@@ -6,12 +6,7 @@ import pytest
 
 from concur.cli.cluster.endpoints import Nodes
 from concur.errors import BadInput
-from tests.serve.users.clusters import Guarded, entry, run
-
-NOTHING = dict.fromkeys(
-    ("addresses", "directory", "token_file", "authority", "node", "user", "password_file",
-     "certificate", "key")
-)  # fmt: skip
+from tests.serve.users.clusters import NOTHING, Guarded, entry, run
 
 
 def test_a_password_or_a_certificate_replaces_the_token(tmp_path, authority):

@@ -274,3 +274,15 @@ def test_with_tls_a_certificate_or_a_password_identifies_a_user(tmp_path, author
             assert cluster["a"].users.with_password("app", b"") is None
 
     run(main())
+
+
+def test_a_nodes_certificate_is_that_of_an_admin_on_the_etcd_port(tmp_path, authority):
+    async def main():
+        async with Guarded(tmp_path, machine="coordination", authority=authority) as cluster:
+            tls = client_context(*cluster["a"].config.tls_files())
+            assert "header" in await cluster.etcd("kv/put", KEY, tls=tls)
+            assert "message" not in await cluster.etcd("maintenance/defragment", tls=tls)
+            token = await cluster.token("read", tls)
+            assert "denied" in (await cluster.etcd("kv/put", KEY, token, tls=tls))["message"]
+
+    run(main())

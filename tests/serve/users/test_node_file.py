@@ -1,20 +1,25 @@
 """`[users]`, `insecure` and the warnings about a lone password."""
 
+from pathlib import Path
+
 import pytest
 
 from concur.errors import BadInput
+from concur.machines.redis import Get, Set
 from concur.serve.config import read
-from concur.serve.lifecycle.preflight import check_security
+from concur.serve.lifecycle.preflight import check_security, password_warnings
 from tests.serve.users.clusters import Guarded, entry, run
 
+ROLES = "expected one of monitor, read, write, admin"
 PEERS = {"peer_password_file": "peers.password"}
 
 
 @pytest.mark.parametrize(
     ("changes", "why"),
     [
-        ({"users": {"app": entry("app", "root")}}, r"users\.app\.role: Invalid enum value 'root'"),
-        ({"users": {"app": {"password_file": "p"}}}, r"users\.app: .* `role`"),
+        ({"users": {"app": entry("app", "root")}}, f"app.role: 'root', {ROLES}"),
+        ({"users": {"app": {"password_file": "p"}}}, f"users.app.role: missing, {ROLES}"),
+        ({"users": {"app": entry("app", "read", groups="default")}}, r'list, as in \["default"\]'),
         ({"users": {"app": {"role": "read"}}}, "expected a password_file, or the name"),
         ({"users": {"app": {"role": "read", "password": "secret-"}}}, "unknown field 'password'"),
         ({"users": {"app": {"role": "read", "certificate": "app"}}}, "has no TLS"),
@@ -22,7 +27,10 @@ PEERS = {"peer_password_file": "peers.password"}
         ({"users": {"app": entry("app", "read", groups=[])}}, "expected some of default"),
         ({"users": {"a": entry("a", "read")}}, "has the name of a node"),
         ({"security": {}}, "nodes need a credential too"),
-        ({"security": PEERS | {"password_file": "p"}}, "a user named default"),
+        (
+            {"security": PEERS | {"password_file": "p"}},
+            'default = { role = "write", password_file = "p"',
+        ),
         ({"security": PEERS | {"certificate": "c"}}, "both peer_password_file and a certificate"),
         ({"security": PEERS | {"insecure": ["http"]}}, r"security\.insecure\[0\]"),
     ],
@@ -68,3 +76,34 @@ def test_a_lone_password_gets_a_warning_for_each_other_listener(tmp_path, caplog
     lines = [r.getMessage() for r in caplog.records if r.levelname == "WARNING"]
     uncovered = [line.split()[7] for line in lines if line.startswith("the password does not")]
     assert uncovered == ["peers", "admin"]
+
+
+def test_the_warning_for_a_deployment_names_only_the_listener_without_a_secret():
+    config = read(Path(__file__).parents[3] / "deploy" / "compose" / "node.toml", node="db1")
+    addresses = {name: getattr(config.listen, name) for name in ("peers", "redis", "admin")}
+    [line] = password_warnings(config, addresses)
+    assert "peers at 0.0.0.0:7101: any certificate of the authority can read and change" in line
+
+
+def test_a_certificate_does_open_the_peer_port_despite_a_lone_password(tmp_path, authority):
+    async def main():
+        cluster = Guarded(tmp_path, authority=authority, users=None)
+        cluster.write(security=cluster.settings["security"] | {"password_file": "peers.password"})
+        tls = authority.certify("any")
+        async with cluster, await cluster.client("any", password=None, tls=tls) as client:
+            await client.propose(Set(b"k", b"v"))
+            assert await client.read(Get(b"k")) == b"v"
+
+    run(main())
+
+
+def test_new_users_beside_a_lone_password_need_more_than_a_restart(tmp_path):
+    async def main():
+        security = PEERS | {"password_file": "peers.password"}
+        async with Guarded(tmp_path, users=None, security=security) as cluster:
+            cluster.write(users={"read": entry("read")})
+            [line] = [each for each in cluster["a"].health.lines("warning") if "[users]" in each]
+            assert "before you restart it, correct" in line
+            assert "security.password_file" in line
+
+    run(main())

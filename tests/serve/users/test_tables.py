@@ -13,7 +13,14 @@ from concur.serve.redis.commands import CommandSpec
 from concur.serve.redis.local import ENTRIES
 from concur.serve.users import redis_port
 from concur.serve.users.table import Role, User
-from tests.serve.users.clusters import GENEROUS_S, ROLES, Guarded, entry, password, run
+from tests.serve.users.clusters import (
+    GENEROUS_S,
+    ROLES,
+    Guarded,
+    password,
+    run,
+    with_outsider,
+)
 
 PAGE = Path(__file__).parents[3] / "docs" / "guides" / "users.md"
 RANKS = ("anyone", *ROLES)
@@ -32,13 +39,6 @@ def documented(column):
 
 def allows(kind, role):
     return RANKS.index(kind if kind in ROLES else "anyone") >= RANKS.index(role)
-
-
-def with_outsider(folder, machine):
-    users = {role: entry(role) for role in ROLES}
-    users["outsider"] = entry("outsider", "admin", groups=["other"])
-    groups = {"other": {"protocol": "raft", "machine": "kv", "directory": "{node}-other"}}
-    return Guarded(folder, machine=machine, users=users, groups=groups)
 
 
 def redis_requests():

@@ -211,6 +211,8 @@ def post(endpoint: endpoints.Endpoint, target: str) -> dict[str, Any]:
         code, body = endpoint.request("POST", target, endpoints.ACTION_S_MAX)
     except endpoints.Unreachable as error:
         return row | {"outcome": "down", "error": str(error)}
+    if code == 401 and not endpoint.token:
+        raise endpoint.unauthorized()
     if code in BAD_INPUT:
         raise BadInput(plain(f"{endpoint.address}: {body.get('error', code)}"))
     if code != 200 and "outcome" not in body:

@@ -115,6 +115,15 @@ class Endpoint(msgspec.Struct, frozen=True):
                 f"{self.address}: no token, expected --token-file FILE or --dir DIR, or --user"
             )
 
+    def unauthorized(self) -> BadInput:
+        """Return the error for the status 401, which names the credential that was sent."""
+        why = "wrong or missing token, expected --token-file, or --user and its password"
+        if self.login:
+            why = "wrong --user or --password-file, expected those of a user in [users]"
+        elif self.certificate:
+            why = "--certificate is not accepted, expected one that names one user in [users]"
+        return BadInput(f"{self.address}: {why}")
+
     @property
     def address(self) -> str:
         from concur.serve.net.addresses import join_address

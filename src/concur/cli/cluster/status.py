@@ -39,7 +39,7 @@ def status(chosen: Nodes, json: bool = JSON) -> int:
     with ThreadPoolExecutor(THREADS_MAX) as pool:
         nodes = list(pool.map(fetch_status, chosen.find()))
     alarms, warnings = [*splits(nodes), *_lines(nodes, "alarms")], _lines(nodes, "warnings")
-    warnings += _role_warnings(nodes)
+    warnings += [*_role_warnings(nodes), *_user_warnings(nodes)]
     ready = not alarms and all(node["state"] == "ready" for node in nodes)
     if json:
         print_json({"ready": ready, "nodes": nodes, "alarms": alarms, "warnings": warnings})
@@ -120,8 +120,7 @@ def fetch_status(endpoint: endpoints.Endpoint) -> dict[str, Any]:
     except endpoints.Unreachable as error:
         return row | {"why": str(error)}
     if code == 401:
-        why = "wrong or missing token, expected --token-file, or --user and its password"
-        raise BadInput(f"{endpoint.address}: {why}")
+        raise endpoint.unauthorized()
     if code == 403:
         raise BadInput(f"{endpoint.address}: {body.get('error')!s:.300}")
     if code == 503 and body.get("waiting"):
@@ -171,6 +170,16 @@ def _role_warnings(nodes: list[dict[str, Any]]) -> Iterator[str]:
         if len(seen) > 1 and len({node.get("group") for node in answered}) == 1:
             values = ", but ".join(f"{value} on {node}" for value, node in seen.items())
             yield f"{name} is {values}; give every node the same [parameters]"
+
+
+def _user_warnings(nodes: list[dict[str, Any]]) -> Iterator[str]:
+    alike: dict[str | None, list[str]] = {}
+    for node in nodes:
+        if "cluster" in node:
+            alike.setdefault(node.get("users_digest"), []).append(node["node"])
+    if len(alike) > 1:
+        sides = " and ".join(f"({', '.join(names)})" for names in alike.values())
+        yield f"users, roles or groups differ between {sides}; give every node the same [users]"
 
 
 def _clocks(nodes: list[dict[str, Any]]) -> str:

@@ -299,7 +299,11 @@ def _only_reads(request: Any) -> bool:
     )
 
 
-_open, _monitor, _read, _write, _admin = (partial(Method, role=role) for role in Role)
+_open = partial(Method, role=Role.ANYONE)
+_monitor = partial(Method, role=Role.MONITOR)
+_read = partial(Method, role=Role.READ)
+_write = partial(Method, role=Role.WRITE)
+_admin = partial(Method, role=Role.ADMIN)
 
 
 _METHODS = (
@@ -317,7 +321,8 @@ _METHODS = (
      _read(pb.LeaseTimeToLiveRequest, time_to_live)),
     ("Lease/LeaseLeases", "lease/leases kv/lease/leases",
      _read(pb.LeaseLeasesRequest, list_leases)),
-    ("Cluster/MemberList", "cluster/member/list", _monitor(pb.MemberListRequest, member_list)),
+    # Patroni lists the members before it logs in.
+    ("Cluster/MemberList", "cluster/member/list", _open(pb.MemberListRequest, member_list)),
     ("Maintenance/Status", "maintenance/status", _monitor(pb.StatusRequest, status)),
     ("Maintenance/Alarm", "maintenance/alarm", _monitor(pb.AlarmRequest, alarm)),
     ("Maintenance/Defragment", "maintenance/defragment", _admin(pb.DefragmentRequest, defragment)),

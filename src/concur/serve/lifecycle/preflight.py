@@ -12,6 +12,7 @@ from concur.node import Config
 from concur.parts.transactions.protocol import ShardedProtocol
 from concur.serve.config import NodeConfig, check_sharing
 from concur.serve.members.topology import processes
+from concur.serve.net.addresses import is_loopback, split_address
 from concur.serve.net.tls import check_exposure
 from concur.serve.shards.layout import check_layout, full_name
 from concur.serve.storage.identity import Identity
@@ -147,7 +148,9 @@ def password_warnings(config: NodeConfig, addresses: dict[str, str]) -> Iterator
             continue
         access = f"{who} can read and change all data there"
         if name == "admin":
-            access = "it takes the token, and on loopback shows status and metrics without it"
+            if not is_loopback(split_address(config.listen.admin)[0]):
+                continue  # all but the probes need the token
+            access = "any local client can read status and metrics there"
         yield (
             f"the password does not cover the listener {name} at {address}: {access}; [users] "
             "covers every listener"

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from concur.serve.net.addresses import split_address
 from concur.serve.net.links import Link
+from concur.serve.net.login import UNPROVEN
 from concur.serve.net.resolve import dial, why_unresolved
 from concur.serve.net.tls import describe_failure, on_bad_certificate
 
@@ -23,7 +24,7 @@ PROMPT_FACTOR = 16
 class Failure(NamedTuple):
     """Why there is no link to a peer. "refused" includes a link that the peer has closed."""
 
-    kind: Literal["name", "certificate", "refused", "silent"]
+    kind: Literal["name", "certificate", "password", "refused", "silent"]
     why: str
 
 
@@ -91,7 +92,15 @@ class Dialler:
             self.link = None
         if "certificate" in link.why:  # the peer sends its reason as text
             return Failure("certificate", link.why)
+        if self._is_about_password(link.why):
+            return Failure("password", link.why)
         return Failure("silent" if link.timed_out else "refused", link.why)
+
+    def _is_about_password(self, why: str) -> bool:
+        """Return whether a link has ended because either side refused the other's password."""
+        denial = self.owner.denials.get(self.id)  # it may be that of an earlier link
+        is_denied = denial is not None and repr(denial) in why
+        return self.owner.client_tls is None and (is_denied or UNPROVEN in why)
 
     async def _connect(self, host: str, port: int, **options: Any) -> Link:
         link = Link(self.owner, self.id)

@@ -22,7 +22,8 @@ from concur.serve.net.frames import Admitted, Challenge, Hello, Login, Proof, Qu
 from concur.serve.system.environment import env
 
 NONCE_BYTES = 16
-UNPROVEN = "it did not prove the peer password; give all nodes the same peer_password_file"
+SAME_PASSWORD = "give all nodes the same password in security.peer_password_file"
+UNPROVEN = "it did not prove the peer password of security.peer_password_file"
 
 
 @dataclass(frozen=True)

@@ -23,7 +23,7 @@ from concur.serve.net.frames import (
     control,
     decode_control,
 )
-from concur.serve.net.login import UNPROVEN, Credentials, Prover
+from concur.serve.net.login import SAME_PASSWORD, UNPROVEN, Credentials, Prover
 from concur.serve.net.resolve import dial
 
 ANSWER_S_MAX = 2.0
@@ -66,7 +66,8 @@ async def query(
         number = getattr(error, "errno", None) or 0
         raise NoAnswer(os.strerror(number) if number > 0 else str(error)) from None
     if isinstance(reply, Refused) and reply.is_denial:
-        raise Denied(f"access denied: {reply.why!r:.500}")
+        advice = f"; {SAME_PASSWORD}" if login and login.is_mutual else ""
+        raise Denied(f"access denied: {reply.why!r:.500}{advice}")
     if not isinstance(reply, Answer):
         raise NoAnswer("runs a version that cannot describe its cluster")
     if prover and not prover.trusts:

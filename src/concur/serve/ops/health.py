@@ -12,6 +12,7 @@ from concur.serve.interfaces import Monitored
 from concur.serve.lifecycle.remedies import Remedy
 from concur.serve.net.addresses import canonical_host
 from concur.serve.net.dialler import Failure
+from concur.serve.net.login import SAME_PASSWORD
 from concur.serve.net.tls import Renewing
 from concur.serve.ops.expiry import certificate_findings
 from concur.serve.ops.findings import Finding, Severity, lines_of, why_unready
@@ -30,6 +31,7 @@ _NUMBER = re.compile(r"\b\d[\d.,]*")
 _OF_FAILURE = {
     "name": ("name", Remedy.CHECK_NAME),
     "certificate": ("certificate", Remedy.CHECK_CERTIFICATES),
+    "password": ("peers", SAME_PASSWORD),
     "silent": ("peers", Remedy.CHECK_NETWORK),
     "refused": ("peers", Remedy.CHECK_ADDRESS),
 }

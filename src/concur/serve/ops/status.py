@@ -71,6 +71,7 @@ def status_of(server: "Server") -> dict[str, Any]:
         **health_status(server.health.current()),
         **{key: value for each in server.services for key, value in each.status().items()},
         **({"fast_path": {"fast": paths[0], "commands": paths[1]}} if paths else {}),
+        **({} if server.users is None else {"users_digest": server.users.digest()}),
         **role_status(server),
         **chain_status(server),
     }

@@ -209,7 +209,7 @@ class Attempt:
                     why += "; each hash field or list element counts as a key"
             why += self.job.connection.gateway.scripts.advice() if type(exc) is Refused else ""
             return error(f"ERR the script was stopped and wrote nothing: {why}")
-        if compiled and script.source is not None:
+        if compiled and script.source is not None and script.replicates:
             if cached is not None:
                 self._expect_cached(script.sha, True)
             elif script.load or key_counts(cache)[0] < CACHED_MAX:

@@ -19,7 +19,6 @@ from concur.machines import Redis
 from concur.machines.base import INT_MAX
 from concur.machines.redis import commands as m
 from concur.machines.redis.globs import glob
-from concur.machines.redis.keyspace import database, key_counts
 from concur.machines.redis.transactions import digest
 from concur.messages import encode
 from concur.serve.redis import (
@@ -41,6 +40,7 @@ from concur.serve.redis.wait import ReplicaWaiter, sure_copies
 
 if TYPE_CHECKING:
     from concur.serve.redis.connection import RespConnection
+    from concur.serve.users.reader_scripts import ReaderScripts
 
 WRONG_PASSWORD = "WRONGPASS invalid username-password pair or user is disabled."
 NAME_LENGTH_MAX = 256
@@ -54,9 +54,6 @@ WATCHED_BYTES_MAX = 1 << 20
 
 CHANNEL_PATTERN_LENGTH_MAX = 256
 """Maximum bytes in a pattern of PSUBSCRIBE, with which every message's channel is compared."""
-
-READER_SCRIPTS_MAX = 10_000
-"""Maximum number of cached scripts up to which SCRIPT LOAD needs only the role read."""
 
 CLIENTS_LISTED_MAX = 10_000
 """Maximum number of connections in the reply to CLIENT LIST, which is built in one step."""
@@ -122,7 +119,8 @@ def _auth(conn: "RespConnection", args: list[bytes]) -> bytes:
 def _log_in(conn: "RespConnection", user: bytes, password: bytes) -> None:
     """Authenticate the connection, comparing user and password in constant time."""
     if conn.gateway.users is not None:
-        if (found := conn.gateway.users.with_password(user, password)) is None:
+        found = conn.gateway.users.log_in(user, password, conn.endpoint("peername"))
+        if found is None:
             raise CommandError(WRONG_PASSWORD)
         conn.authenticate(found)
         return
@@ -341,24 +339,21 @@ def _eval(by_sha: bool, read_only: bool, conn: "RespConnection", args: list[byte
         raise CommandError("ERR Number of keys can't be greater than number of args")
     sha, source = (args[1].lower(), None) if by_sha else (_sha(args[1]), args[1])
     keys, arguments = args[3 : 3 + count], args[3 + count :]
-    read_only |= conn.user is not None and not conn.may_write
-    conn.run_script(Script(sha, source, keys, arguments, conn.db, read_only), sum(map(len, args)))
+    _run_script(conn, Script(sha, source, keys, arguments, conn.db, read_only), args)
     return b""
 
 
 def _script(conn: "RespConnection", args: list[bytes]) -> bytes:
     word = args[1].upper()
     if word == b"LOAD" and len(args) == 3:
-        if conn.user is not None and not conn.may_write:
-            _check_room_for_script(conn)
-        conn.run_script(Script(_sha(args[2]), args[2], load=True), sum(map(len, args)))
+        _run_script(conn, Script(_sha(args[2]), args[2], load=True), args)
     elif word == b"EXISTS" and len(args) > 2:
-        shas = tuple(sha[:41].lower() for sha in args[2:])
-        body = in_database(m.SCRIPTS, m.MGet(shas))
-        conn.submit(body, EACH_PRESENT[0], False, keys=len(shas))
+        _script_exists(conn, tuple(sha[:41].lower() for sha in args[2:]))
     elif word == b"FLUSH":
         if [option.upper() for option in args[2:]] not in parse.FLUSH_OPTIONS:
             raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+        if conn.gateway.users is not None:
+            conn.gateway.users.reader_scripts.clear()
         conn.submit(in_database(m.SCRIPTS, m.FlushDb()), DONE[0], True)
     elif word == b"KILL" and len(args) == 2:
         _reject_in_transaction(conn, args)
@@ -371,12 +366,33 @@ def _script(conn: "RespConnection", args: list[bytes]) -> bytes:
     return b""
 
 
-def _check_room_for_script(conn: "RespConnection") -> None:
-    """Keep a user who may only read from filling the store with scripts."""
-    if key_counts(database(conn.gateway.state(), m.SCRIPTS))[0] >= READER_SCRIPTS_MAX:
-        raise CommandError(
-            f"NOPERM {READER_SCRIPTS_MAX} scripts are cached; more need the role write"
-        )
+def _reader_scripts(conn: "RespConnection") -> "ReaderScripts | None":
+    """Return the cache for the connection's scripts if its user may only read, or else None."""
+    users = conn.gateway.users
+    return None if users is None or conn.may_write else users.reader_scripts
+
+
+def _run_script(conn: "RespConnection", script: Script, args: list[bytes]) -> None:
+    """Run or load a script. That of a reader changes neither the data nor the replicated cache."""
+    if (cache := _reader_scripts(conn)) is not None:
+        source = cache.get(script.sha) if script.source is None else script.source
+        if source is not None:
+            cache.add(script.sha, source)
+        script = msgspec.structs.replace(script, source=source, read_only=True, replicates=False)
+    conn.run_script(script, sum(map(len, args)))
+
+
+def _script_exists(conn: "RespConnection", shas: tuple[bytes, ...]) -> None:
+    reply = EACH_PRESENT[0]
+    if (cache := _reader_scripts(conn)) is not None:
+        own = [cache.get(sha) is not None for sha in shas]
+
+        def in_either(sources: list[bytes | None]) -> bytes:
+            pairs = zip(own, sources, strict=True)
+            return array([integer(int(is_own or source is not None)) for is_own, source in pairs])
+
+        reply = reply_with(in_either)
+    conn.submit(in_database(m.SCRIPTS, m.MGet(shas)), reply, False, keys=len(shas))
 
 
 def _sha(source: bytes) -> bytes:

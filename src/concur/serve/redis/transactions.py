@@ -17,7 +17,10 @@ class Deferred(msgspec.Struct, frozen=True):
 
 
 class Script(msgspec.Struct, frozen=True):
-    """A request to run a script, or with `load` only to cache it. EVALSHA has no `source`."""
+    """A request to run a script, or with `load` only to cache it. EVALSHA has no `source`.
+
+    Without `replicates`, the source is not added to the replicated cache.
+    """
 
     sha: bytes
     source: bytes | None
@@ -26,6 +29,7 @@ class Script(msgspec.Struct, frozen=True):
     db: int = 0
     read_only: bool = False
     load: bool = False
+    replicates: bool = True
 
 
 Part = bytes | Deferred | Script | Reply

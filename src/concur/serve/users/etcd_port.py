@@ -11,6 +11,7 @@ from concur.serve.etcd import errors
 from concur.serve.etcd.calls import Call
 from concur.serve.etcd.errors import Error, Rejected
 from concur.serve.etcd.schema import pb
+from concur.serve.users.refusals import Refusals
 from concur.serve.users.table import Role, User, Users
 
 if TYPE_CHECKING:
@@ -23,12 +24,14 @@ class EtcdUsers:
     def __init__(self, users: Users, gateway: "Gateway") -> None:
         self._users, self._gateway = users, gateway
         self._cluster, self._group = gateway.server.config.cluster, gateway.server.config.group
+        self._refusals = Refusals(users, "etcd")
         users.on_change.append(self._end_outdated)
 
-    def log_in(self, name: str, password: str) -> str:
+    def log_in(self, call: Call, name: str, password: str) -> str:
         """Return the token of the user `name`. Raises Rejected."""
         user = self._users.with_password(name, password.encode())
         if user is None:
+            self._refusals.note_login(_peer_of(call), name)
             raise Rejected(errors.AUTH_FAILED)
         return self._token_of(user)
 
@@ -46,15 +49,22 @@ class EtcdUsers:
         """Return the error that ends `call`, or None if it is admitted. Sets `call.user`."""
         if needed is Role.ANYONE:
             return None
+        names = call.connection.certificate_names
         if call.token:
-            user, unknown = self._with_token(call.token), errors.INVALID_TOKEN
+            user = self._with_token(call.token)
+            error, why = errors.INVALID_TOKEN, "its token is invalid or outdated"
+        elif needed is not None and not names.isdisjoint(self._gateway.server.nodes):
+            return None  # a node may do everything, as on the peer port
         else:
-            user = self._users.with_certificate(call.connection.certificate_names)
-            unknown = errors.NO_USER
-        if user is None:
-            return unknown
-        call.user = user
-        return errors.PERMISSION_DENIED if user.refusal(needed, self._group) else None
+            user = self._users.with_certificate(names)
+            error, why = errors.NO_USER, "it has neither a token nor the certificate of one user"
+        if user is not None:
+            call.user = user
+            error, why = errors.PERMISSION_DENIED, user.refusal(needed, self._group)
+        if not why:
+            return None
+        self._refusals.note(_peer_of(call), why)
+        return error
 
     def _end_outdated(self) -> None:
         """End watches and other lasting calls. Clients retry them, and are then checked again."""
@@ -63,9 +73,13 @@ class EtcdUsers:
                 call.finish(errors.USER_CHANGED)
 
 
+def _peer_of(call: Call) -> Any:
+    return call.connection.transport.get_extra_info("peername")
+
+
 def authenticate(gateway: "Gateway", call: Call, request: Any) -> None:
     """Serve the method `Authenticate`."""
     if gateway.users is None:
         raise Rejected(errors.AUTH_NOT_ENABLED)
-    token = gateway.users.log_in(request.name, request.password)
+    token = gateway.users.log_in(call, request.name, request.password)
     gateway.reply(call, pb.AuthenticateResponse(token=token), gateway.revision)

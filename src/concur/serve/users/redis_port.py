@@ -4,6 +4,9 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from concur.serve.redis.commands import CommandError, CommandSpec
+from concur.serve.redis.parse import printable
+from concur.serve.users.reader_scripts import ReaderScripts
+from concur.serve.users.refusals import Refusals
 from concur.serve.users.table import Role, User, Users
 
 if TYPE_CHECKING:
@@ -24,15 +27,20 @@ LOCAL_ROLES = {name.encode(): role for role, names in _LOCAL.items() for name in
 """By command, or by `command|subcommand`, which takes precedence. A transaction's commands are
 checked as they are queued. The script of a user who may not write runs as with EVAL_RO.
 """
+_SPLIT = {name.partition(b"|")[0].decode() for name in LOCAL_ROLES if b"|" in name}
+"""The commands whose role depends on the subcommand."""
 
 
 def role_of(entry: "CommandSpec | LocalCommand", args: list[bytes]) -> Role | None:
     """Return the role that the request `args` needs, or None if its command has none."""
     if isinstance(entry, CommandSpec):
         return Role.WRITE if entry.writes else Role.READ
-    name = entry.name.encode()
+    return LOCAL_ROLES.get(_full_name(entry.name, args), LOCAL_ROLES.get(entry.name.encode()))
+
+
+def _full_name(command: str, args: list[bytes]) -> bytes:
     subcommand = args[1][:32].lower() if len(args) > 1 else b""
-    return LOCAL_ROLES.get(name + b"|" + subcommand, LOCAL_ROLES.get(name))
+    return command.encode() + b"|" + subcommand
 
 
 class RedisUsers:
@@ -42,12 +50,17 @@ class RedisUsers:
         self, users: Users, group: str, connections: "Mapping[int, RespConnection]"
     ) -> None:
         self._users, self._group, self._connections = users, group, connections
+        self._refusals = Refusals(users, "Redis")
+        self.reader_scripts = ReaderScripts()
         users.on_change.append(self._close_outdated)
 
-    def with_password(self, name: bytes, password: bytes) -> User | None:
+    def log_in(self, name: bytes, password: bytes, peer: tuple[str, int]) -> User | None:
         """Return the user with this password. Raises CommandError if it lacks the group."""
         user = self._users.with_password(name.decode("latin-1"), password)
-        if user and (why := user.refusal(Role.MONITOR, self._group)):
+        if user is None:
+            self._refusals.note_login(peer, name.decode("latin-1"))
+        elif why := user.refusal(Role.MONITOR, self._group):
+            self._refusals.note(peer, why)
             raise CommandError(f"NOPERM {why}")
         return user
 
@@ -58,8 +71,10 @@ class RedisUsers:
 
     def refusal(self, user: User, entry: "CommandSpec | LocalCommand", args: list[bytes]) -> str:
         """Return Redis's error if `user` may not send the request `args`, or else ""."""
-        why = user.refusal(role_of(entry, args), self._group)
-        return why and f"NOPERM no permissions to run the '{entry.name}' command: {why}"
+        if not (why := user.refusal(role_of(entry, args), self._group)):
+            return ""
+        name = printable(_full_name(entry.name, args)) if entry.name in _SPLIT else entry.name
+        return f"NOPERM no permissions to run the '{name}' command: {why}"
 
     def _close_outdated(self) -> None:
         for connection in list(self._connections.values()):

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from concur._internal.inputs import read_toml
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
-from concur.serve.config import NodeConfig, UserEntry, read_users
+from concur.serve.config import NodeConfig, UserEntry, read, read_users
 from concur.serve.interfaces import Core
 from concur.serve.ops.findings import Finding
 from concur.serve.service import Service
@@ -82,7 +82,7 @@ class Reload(Service):
         super().__init__(server)
         self._users = users
         self._problems: tuple[str, ...] = ()
-        self._changed_ns, self._file_has_users = 0, False
+        self._changed_ns, self._advice = 0, ""
 
     def read_first(self, has_run: bool) -> None:
         """Load the users of the configuration. Raises BadInput for a bad password file.
@@ -117,15 +117,25 @@ class Reload(Service):
     def findings(self) -> Iterator[Finding]:
         for problem in self._problems:
             yield Finding("users", "warning", problem)
-        if self._users is None and self._has_new_users():
+        if self._users is None and (advice := self._advice_on_new_users()):
             cause = f"{self.node} started without [users], and ignores them"
-            yield Finding("users", "warning", cause, "restart it")
+            yield Finding("users", "warning", cause, advice)
 
-    def _has_new_users(self) -> bool:
-        """Return whether the node file has `[users]`. It is parsed only when it has changed."""
-        if file := self.server.config.file:
+    def _advice_on_new_users(self) -> str:
+        """Return how to apply the node file's `[users]`, or "". Only a changed file is parsed."""
+        config = self.server.config
+        if config.file:
             with suppress(OSError, BadInput):
-                if (changed_ns := os.stat(file).st_mtime_ns) != self._changed_ns:
+                if (changed_ns := os.stat(config.file).st_mtime_ns) != self._changed_ns:
                     self._changed_ns = changed_ns
-                    self._file_has_users = "users" in read_toml(Path(file), file)
-        return self._file_has_users
+                    has_users = "users" in read_toml(Path(config.file), config.file)
+                    self._advice = _advice_on_restart(config) if has_users else ""
+        return self._advice
+
+
+def _advice_on_restart(config: NodeConfig) -> str:
+    try:
+        read(config.file, config.join, config.node)
+    except BadInput as error:
+        return f"before you restart it, correct {error}"
+    return "restart it"

@@ -70,6 +70,12 @@ class Users:
         """Return whether `name` is that of a user, or of a user's certificate."""
         return any(name in (user.name, user.certificate) for user in self._by_name.values())
 
+    def digest(self) -> str:
+        """Return a hash by which nodes' users can be compared. No password enters it."""
+        users = self._by_name.values()
+        listed = sorted((u.name, str(u.role), sorted(u.groups), u.certificate) for u in users)
+        return _digest(repr(listed).encode()).hex()[:16]
+
     def is_current(self, user: User) -> bool:
         """Return whether `user` has been neither removed nor changed."""
         return self._by_name.get(user.name) == user
