@@ -13,6 +13,12 @@ _REPORT_BYTES = 64 << 10
 _USED_LINE = re.compile(rb"in allocated blocks *= *([\d,]+)")
 _FREE_LINES = re.compile(rb"(?:in available blocks|unused pools \* \d+ bytes) *= *([\d,]+)")
 _MALLINFO = "arena ordblks smblks hblks hblkhd usmblks fsmblks uordblks fordblks keepcost"
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
+
+MAPPED_BYTES, KEPT_BYTES = 512 << 10, 8 << 20
+"""The least size of a block that is mapped on its own, and the free end that the heap keeps."""
+SMALL_LIMIT_BYTES = 2 << 30
+"""The memory limit up to which fragmentation matters more than the page faults of mapping."""
 
 
 class _MallocInfo(ctypes.Structure):
@@ -33,6 +39,17 @@ def trim() -> None:
     """Give the C library's free pages back to the system. Python's allocator cannot reuse them."""
     if malloc_trim := _function("malloc_trim", ctypes.c_int):
         malloc_trim(ctypes.c_size_t(0))
+
+
+def map_large_blocks(memory_limit: int) -> None:
+    """In a process with little memory, give each large block back to the system when it is freed.
+
+    By default, glibc comes to serve blocks of up to 32 MiB from its heap. Large requests and
+    replies then leave more than 100 MiB of holes there, which count towards the limit.
+    """
+    if memory_limit <= SMALL_LIMIT_BYTES and (mallopt := _function("mallopt", ctypes.c_int)):
+        mallopt(_M_MMAP_THRESHOLD, MAPPED_BYTES)
+        mallopt(_M_TRIM_THRESHOLD, KEPT_BYTES)  # it no longer adapts, and the default is 128 KiB
 
 
 def _total(numbers: list[bytes]) -> int:

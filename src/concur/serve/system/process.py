@@ -23,6 +23,8 @@ from concur.serve.ops import profiler
 from concur.serve.server import Server
 from concur.serve.storage.disk import Displaced, SyncFailed
 from concur.serve.storage.reserve import FULL
+from concur.serve.system.allocators import map_large_blocks
+from concur.serve.system.environment import env
 from concur.serve.system.fd_limits import raise_files_max
 from concur.serve.system.gc_tuning import collect_periodically
 from concur.serve.system.notify import Notifier
@@ -51,6 +53,7 @@ def run(
     """
     log_to_stderr(config.node, logging.DEBUG if verbose else logging.INFO)
     raise_files_max()
+    map_large_blocks(env.memory_limit()[0])
     notifier = Notifier.from_environment()
     server = _make_server(replace(config, init=initialise and group is None), accept_rollback)
 
