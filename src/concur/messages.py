@@ -63,6 +63,13 @@ class Message(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
         """
         return False
 
+    def _copy_key(self) -> str:
+        """Return what only this message and its retransmissions share, or "" if it is not known.
+
+        A real cluster does not queue a large message behind a copy of itself.
+        """
+        return ""
+
 
 COUNT_MAX = 1 << 48
 Count = Annotated[int, msgspec.Meta(ge=0, le=COUNT_MAX)]

@@ -82,6 +82,9 @@ class Request(Message, frozen=True):
     command: Command
     again: bool = False
 
+    def _copy_key(self) -> str:
+        return f"request {self.command.session} {self.command.seq}"
+
 
 class Read(Message, frozen=True):
     """Client -> replica: run the read-only command `body` on a state that reflects every command
@@ -107,6 +110,9 @@ class Reply(Message, frozen=True):
     session: str
     seq: int
     result: bytes | None
+
+    def _copy_key(self) -> str:
+        return f"reply {self.session} {self.seq}"
 
 
 class NotLeader(Message, frozen=True):

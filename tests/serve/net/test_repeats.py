@@ -2,6 +2,7 @@
 
 from concur.messages import Command
 from concur.parts.client import Overloaded, Reply, Request
+from concur.protocols.zab.messages import PipelinedRequest
 from concur.serve.net.repeats import topic_of
 from concur.sessions import IN_FLIGHT_MAX
 
@@ -16,3 +17,13 @@ def test_only_copies_of_a_message_in_flight_share_its_topic():
     assert len(set(topics) - {""}) == len(topics)
     assert topic_of("", Request(Command("s", 100, b""), again=True)) == topics[0]
     assert topic_of("", Overloaded("s", 100)) == ""
+
+
+def test_replies_to_reads_and_writes_have_different_topics():
+    replies = [Reply(session, seq, b"") for session in ("reader", "writer") for seq in range(40)]
+    assert len({topic_of("", reply) for reply in replies}) == len(replies)
+
+
+def test_a_pipelined_request_has_the_topic_of_its_command():
+    command = Command("s", 5, b"")
+    assert topic_of("", PipelinedRequest(command, True, 4)) == topic_of("", Request(command))

@@ -129,3 +129,6 @@ class PipelinedRequest(Message, frozen=True):
     command: Command
     again: bool
     after: int
+
+    def _copy_key(self) -> str:
+        return f"request {self.command.session} {self.command.seq}"

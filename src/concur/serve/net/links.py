@@ -233,8 +233,8 @@ class Link(asyncio.Protocol):
         if self._frames:
             chunk = b"".join(self._frames)
             self._frames.clear()
-            while self._answering:
-                self._answers[self._answering.pop()] = self._position + self.queued
+            if self._answering:
+                self._note_answers()
             if not (self._paused or self._urgent) and len(chunk) <= self._fragment_bytes:
                 self._position += len(chunk)
                 self.queued = 0
@@ -242,6 +242,12 @@ class Link(asyncio.Protocol):
                 return
             self._waiting.append((chunk, env.uptime_ns()))
         self._drain()
+
+    def _note_answers(self) -> None:
+        """Record where the new answers end, and forget those that have been written."""
+        queued = {topic: end for topic, end in self._answers.items() if end > self._position}
+        self._answers = queued | dict.fromkeys(self._answering, self._position + self.queued)
+        self._answering.clear()
 
     def _drain(self) -> None:
         """Write until the socket is full. So nothing waits unless writing is paused."""
