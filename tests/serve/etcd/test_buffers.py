@@ -6,6 +6,7 @@ from base64 import b64encode
 import pytest
 
 from concur.serve.etcd.schema import pb
+from concur.serve.net.budget import Budget
 from tests.polling import async_until
 from tests.serve.etcd.wire import Failed, framed, post, run, served
 from tests.serve.sites import on_each_loop
@@ -115,13 +116,45 @@ def test_a_client_whose_requests_never_end_is_closed_and_logged(tmp_path, caplog
     assert "closed the etcd client at 127.0.0.1" in caplog.text
 
 
-def test_a_response_beyond_the_budget_is_refused(tmp_path):
+def test_responses_beyond_the_budget_use_free_memory_one_at_a_time(tmp_path):
+    async def main():
+        async with served(tmp_path) as nodes:
+            small, budget = await nodes.grpc(), limit(nodes, 8 << 20)
+            for number in range(12):
+                await small.put(b"k%d" % number, VALUE)
+            clients = [await nodes.grpc() for _ in range(5)]
+            lists = [client.call("Range", key=b"k", range_end=b"l") for client in clients]
+            assert [len(found.kvs) for found in await asyncio.gather(*lists)] == [12] * 5
+            assert not budget.counters["evicted"]
+            await async_until(lambda: budget.overdraft.loan is None and not budget.held)
+
+    run(main())
+
+
+def test_a_client_that_reads_no_large_response_does_not_hold_up_the_next(tmp_path):
+    async def main():
+        async with served(tmp_path) as nodes:
+            client, budget = await nodes.grpc(), limit(nodes, 8 << 20)
+            for number in range(12):
+                await client.put(b"k%d" % number, VALUE)
+            stuck = await nodes.grpc(window=1 << 16)
+            stuck.start("Range", key=b"k", range_end=b"l").read(False)
+            await async_until(lambda: budget.overdraft.loan)
+            assert len((await client.call("Range", key=b"k", range_end=b"l")).kvs) == 12
+            await async_until(lambda: stuck.closed)
+
+    run(main())
+
+
+def test_a_response_beyond_the_budget_and_the_free_memory_is_refused(tmp_path, monkeypatch):
+    monkeypatch.setattr(Budget, "spare_bytes", lambda self: 0)
+
     async def main():
         async with served(tmp_path) as nodes:
             client, _ = await nodes.grpc(), limit(nodes, 8 << 20)
             for number in range(8):
                 await client.put(b"k%d" % number, VALUE)
-            with pytest.raises(Failed, match="exceeds 6 MiB; read it in pages"):
+            with pytest.raises(Failed, match=r"exceeds 6 MiB; read it in pages.*more memory"):
                 await client.call("Range", key=b"k", range_end=b"l")
 
     run(main())

@@ -146,7 +146,11 @@ def time_to_live(gateway: "Gateway", call: Call, request: Any) -> None:
 
     def list_keys(response: Any, state: State) -> Iterator[None]:
         lease = state.leases.table.get(request.ID)
-        parts = (kind(keys=keys) for keys in in_parts(state.keys_of(lease) if lease else (), len))
+
+        def parts() -> Iterator[Any]:
+            for keys in in_parts(state.keys_of(lease) if lease else (), len):
+                yield kind(keys=keys)
+
         return serve_parts(gateway, call, response, state.revision, "keys", parts)
 
     def on_result(result: Any) -> None:
@@ -164,17 +168,24 @@ def list_leases(gateway: "Gateway", call: Call, request: Any) -> None:
     """List the leases through the protocol. If they are many, list the local ones, as etcd does."""
     kind = pb.LeaseLeasesResponse
 
-    def job(revision: int, ids: Iterable[int]) -> Iterator[None]:
-        parts = (kind(leases=[{"ID": id} for id in some]) for some in in_parts(ids, lambda _: 8))
+    def job(revision: int, ids: Callable[[], Iterable[int]]) -> Iterator[None]:
+        def parts() -> Iterator[Any]:
+            for some in in_parts(ids(), lambda _: 8):
+                yield kind(leases=[{"ID": id} for id in some])
+
         return serve_parts(gateway, call, kind(), revision, "leases", parts)
 
     def local_job(state: State) -> Iterator[None]:
-        return job(state.revision, (id for id, _ in entries(state.leases.table)))
+        return job(state.revision, lambda: (id for id, _ in entries(state.leases.table)))
+
+    def on_result(result: Any) -> None:
+        revision, ids = result
+        gateway.run(call, job(revision, lambda: ids))
 
     if (count := len(gateway.replica.state().leases.table)) > gateway.limits.txn_keys_max:
         _run_when_current(gateway, call, local_job)
     else:
-        gateway.submit(call, c.ListLeases(), lambda result: gateway.run(call, job(*result)), count)
+        gateway.submit(call, c.ListLeases(), on_result, count)
 
 
 def _seconds(ttl_ms: int) -> int:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from concur.serve.net.addresses import join_address
 from concur.serve.net.budget import READ_BYTES, SMALL_BYTES
+from concur.serve.net.overdraft import Loan
 
 if TYPE_CHECKING:
     from concur.serve.etcd.calls import Call, Connection
@@ -28,12 +29,41 @@ class Flow:
     def __init__(self, connection: "Connection") -> None:
         self._connection: Connection = weakref.proxy(connection)  # no cycle (system/gc_tuning.py)
         self._gateway, self._budget = connection.gateway, connection.gateway.budget
+        self._transport = connection.transport
         self.held = 0
         self.running_bytes = 0
         """Its requests that are in progress, and the responses that are being built."""
         self.large: dict[Call, tuple[int, Resume | None]] = {}
         """The calls that have asked for room, each with its size and, if it waits, a callback."""
         self._is_reading = True
+        self._loan: Loan | None = None  # its response that is outside the budget
+
+    def borrow(self, resume: Resume) -> tuple[Loan, bool]:
+        """Ask for the overdraft. Return the loan, and whether it is granted; else `resume` follows.
+
+        Once it is granted, the caller must set `is_built` and call `update`, whatever happens.
+        """
+
+        def on_granted() -> None:
+            self._loan = self._budget.overdraft.loan
+            resume()
+
+        loan = Loan(on_granted, self._on_loan_ended, self._unsent)
+        if is_granted := self._budget.overdraft.request(loan):
+            self._loan = loan
+        return loan, is_granted
+
+    def _on_loan_ended(self) -> None:
+        self._loan = None
+        self._gateway.loop.call_soon(self.update)
+
+    def _unsent(self) -> int:
+        """Return the bytes of responses that the client has yet to be sent."""
+        if self._transport.is_closing():
+            return 0
+        connection = self._connection
+        in_transport = self._transport.get_write_buffer_size() if connection.paused else 0
+        return connection.buffered()[2] + in_transport
 
     def admits(self, call: "Call", size: int, resume: Resume) -> bool:
         """Return whether `call` may take `size` more bytes. If not, call `resume` when it may.
@@ -70,6 +100,8 @@ class Flow:
 
     def update(self) -> None:
         """Report to the budget, and resume the calls that have room now."""
+        if self._loan and self._loan.is_built and self._unsent() <= SMALL_BYTES:
+            self._budget.overdraft.end()
         if self._report() and self.large:
             for call in [next(iter(self.large))] if self._budget.is_tight else self.large:
                 self._resume(call)
@@ -83,12 +115,14 @@ class Flow:
     def _report(self) -> bool:
         """Update the budget, pause or resume reading, and return whether a response has room."""
         connection, budget = self._connection, self._budget
-        if connection.transport.is_closing():
+        if self._transport.is_closing():
             return False
         partial, submitted, unsent = connection.buffered()
         if connection.paused:  # otherwise it is little, and no callback would report its end
             unsent += connection.transport.get_write_buffer_size()
         held = partial + submitted + unsent + self.running_bytes + CALL_BYTES * len(self.large)
+        if self._loan is not None:
+            held -= min(self._loan.size, unsent + self.running_bytes)
         if held < UNTRACKED_BYTES and not (self.held or self.large):
             return True
         self.held = held if held >= UNTRACKED_BYTES or self.large else 0

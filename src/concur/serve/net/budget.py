@@ -11,14 +11,19 @@ it reads on, and before it builds a large reply. The rule has three steps:
 3. If the whole budget is exceeded all the same, the largest connection is closed. What a turn has
    reserved does not count towards its size.
 
+One response at a time may be larger than a turn (`concur.serve.net.overdraft`).
 A small connection never waits. The links between nodes are not part of the budget.
 """
 
 import asyncio
+import sys
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Protocol
+
+from concur.serve.net.overdraft import Overdraft
+from concur.serve.system.environment import env
 
 SMALL_BYTES = 64 << 10
 """What a connection may hold without asking, and the least change that counts as progress."""
@@ -82,6 +87,9 @@ class Budget:
         later: Callable[[float, Callable[[], None]], object], log: Callable[[str], None],
     ) -> None:  # fmt: skip
         self.limit = limit
+        self.memory_limit = 0
+        """The limit of the process, or 0 if it is unknown."""
+        self.overdraft = Overdraft(later)
         self.held = 0
         self.is_tight = False
         self.counters: Counter[str] = Counter()
@@ -91,6 +99,26 @@ class Budget:
         self._line: OrderedDict[Consumer, _Account] = OrderedDict()
         self._turns: dict[Consumer, _Account] = {}
         self._is_ticking = self._is_waking = False
+
+    def follow(self, memory_limit: int) -> None:
+        """Take the size that suits the process's `memory_limit`, if that has changed."""
+        if memory_limit != self.memory_limit:
+            self.memory_limit, self.limit = memory_limit, budget_bytes(memory_limit)
+            self._on_change()
+
+    def spare_bytes(self) -> int:
+        """Return the memory that is free now, and not promised to the budget; 0 if unknown."""
+        if not self.memory_limit:
+            return 0
+        free = self.memory_limit - env.memory_in_use(self.memory_limit)
+        return max(free - (self.limit - self.held), 0)
+
+    @property
+    def reply_bytes_max(self) -> int:
+        """The largest reply that both the budget and, while it is copied, the process can hold."""
+        if not self.memory_limit:
+            return sys.maxsize
+        return min(self.limit, self.memory_limit // MEMORY_SHARE) - READ_BYTES
 
     @property
     def turns_max(self) -> int:
@@ -223,9 +251,11 @@ class Budget:
 
 def process_budget(memory_limit: int, log: Callable[[str], None]) -> Budget:
     """Return the budget of a process, which uses whichever event loop is running."""
-    return Budget(
+    budget = Budget(
         budget_bytes(memory_limit),
         lambda callback: asyncio.get_running_loop().call_soon(callback),
         lambda delay_s, callback: asyncio.get_running_loop().call_later(delay_s, callback),
         log,
     )
+    budget.memory_limit = memory_limit
+    return budget
