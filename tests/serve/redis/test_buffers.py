@@ -1,5 +1,8 @@
 """Pipelines, uploads and slow readers at the Redis gateway, within its memory budget."""
 
+import gc
+import tracemalloc
+
 import pytest
 
 from concur.effects import Definite
@@ -184,3 +187,54 @@ def test_a_subscription_to_keyspace_events_logs_once_that_none_will_come(words) 
     for _ in range(2):
         assert words[-1].encode() in rig.client().ask(*words)
     assert ["no keyspace notifications" in line for line in log] == [True]
+
+
+def test_a_transaction_beyond_the_budget_is_refused_and_the_client_stays() -> None:
+    rig, log = limited(8 * MB)
+    client = rig.client()
+    client.ask("multi")
+    replies = [client.ask("set", "k", VALUE) for _ in range(20)]
+    assert replies[3].startswith(b"-ERR transaction is too large: this node has room for 4.0 MiB")
+    assert client.ask("exec").startswith(b"-EXECABORT")
+    assert (client.ask("exists", "k"), log) == (b":0\r\n", [])
+
+
+def test_a_client_that_is_closed_for_its_size_is_told_why() -> None:
+    rig, _ = limited(2 * MB)
+    client = rig.client()
+    upload(rig, {client: request("set", "k", VALUE * 4)})
+    assert client.wire.aborted
+    assert client.received().startswith(b"-ERR closing the connection: the node's memory")
+
+
+def test_a_read_whose_reply_can_never_fit_is_refused() -> None:
+    rig, log = limited(32 * MB)
+    client = rig.client()
+    client.ask("set", "k", VALUE)
+    for _ in range(9):
+        client.ask("rpush", "list", VALUE)
+    rig.gateway.budget.follow(64 * MB)
+    refusal = b"-ERR reply is too large: this node has room for 7.8 MiB"
+    client.send(request("mget", *"k" * 9))
+    assert not rig.soon
+    assert client.received().startswith(refusal)
+    assert client.ask("lrange", "list", 0, -1).startswith(refusal)
+    assert (client.ask("mget", *"k" * 7), log) == (b"*7\r\n" + REPLY * 7, [])
+
+
+def test_a_long_reply_is_held_at_most_three_times_and_then_freed() -> None:
+    rig, _ = limited(64 * MB)
+    client = rig.client()
+    client.ask("set", "k", VALUE)
+    client.wire.write = lambda data: None  # type: ignore[method-assign]
+    client.send(request("mget", *"k" * 30))
+    gc.disable()
+    tracemalloc.start()
+    try:
+        rig.run()
+        left, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+        gc.enable()
+    assert left < MB
+    assert peak < 3.5 * 30 * MB

@@ -43,6 +43,7 @@ from concur.serve.redis.commands import (
 )
 from concur.serve.redis.local import TABLE, WHILE_SUBSCRIBED, LocalCommand
 from concur.serve.redis.outage import is_failure
+from concur.serve.redis.oversized import check_reply_size, lacks_memory
 from concur.serve.redis.replies import BULK, DONE, Reply
 from concur.serve.redis.resp import PRE_AUTH_LIMITS, QUEUED, Parser, ProtocolError, error
 from concur.serve.redis.scripts import Job, needs_job
@@ -82,6 +83,10 @@ SLOW_KEYS = 512
 """The most keys that a scan or search counts for in a transaction, which may have 16 scans."""
 
 NOAUTH = "NOAUTH Authentication required."
+EVICTED = (
+    "ERR closing the connection: the node's memory for clients is full; send less at once, or give "
+    "the node more memory"
+)
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -317,6 +322,8 @@ class RespConnection:
             body = in_database(self.db, command) if self.db else _encode(command)
             if len(body) > KEY_LENGTH_MAX:
                 entry.check_key_lengths(args)
+            if keys > 1 and t is None:
+                check_reply_size(gateway, self.db, command)
         except CommandError as exc:
             if t is None:
                 self.reject(str(exc))
@@ -470,9 +477,10 @@ class RespConnection:
             too_many = t.keys > LONG_KEYS_MAX or len(t.parts) >= LONG_COMMANDS_MAX
             too_many |= t.size > limits.transaction_bytes_max
         if too_many:
-            t.parts.clear()
-            t.bodies.clear()
-            self.reject("ERR transaction is too large" + self._gateway.scripts.advice())
+            self._drop(t, "ERR transaction is too large" + self._gateway.scripts.advice())
+            return
+        if t.size + REQUEST_BYTES * len(t.parts) > (most := self._transaction_memory_max()):
+            self._drop(t, f"ERR transaction is too large: {lacks_memory(most)}")
             return
         t.parts.append(reply)
         if body:
@@ -480,6 +488,18 @@ class RespConnection:
         t.writes |= writes
         t.timed |= timed
         self.add_reply(QUEUED)
+
+    def _transaction_memory_max(self) -> int:
+        """Return what a transaction may hold and leave room in the budget for its next request."""
+        limit = self._gateway.budget.limit
+        return int(max(limit - self._gateway.limits.request.request_bytes_max, limit // 2))
+
+    def _drop(self, t: Transaction, message: str) -> None:
+        """Free the commands of `t`, and make its EXEC fail."""
+        t.parts.clear()
+        t.bodies.clear()
+        t.size = 0
+        self.reject(message)
 
     def begin(self) -> None:
         self.transaction, self.watching = self.watching or Transaction(), None
@@ -700,11 +720,18 @@ class RespConnection:
 
     def evict(self) -> str:
         name = f"Redis client {self.id} at {self.address('peername') or 'an unknown address'}"
+        if self._may_send_error():
+            self._transport.write(error(EVICTED))
         self._gateway.counters["evicted"] += 1
         self._gateway.forget(self)
         self._inbox = self._outbox = None
         self.abort()
         return name
+
+    def _may_send_error(self) -> bool:
+        """Return whether an error would follow a whole reply, and answer nothing that has run."""
+        is_answering = self.busy or self.replies or self.job or self.waiter
+        return not (is_answering or self.congested or self._outbox or self.is_lost())
 
     def finish(self) -> None:
         """Stop accepting requests, and close once the pending ones are answered."""

@@ -288,7 +288,8 @@ class Gateway(Pipeline):
         if batch.lane is self.reads and self.budget.is_tight:
             results = self._defer_large(batch, results)
         if results and len(results[-1]) > LONG_BYTES:
-            render_last(self, batch.shares, results, partial(self._on_rendered, batch, results))
+            rendered = partial(self._on_rendered, batch, results)
+            render_last(self, batch.shares, results, batch.lane is self.reads, rendered)
             return
         writes = batch.lane is not self.reads
         if writes:

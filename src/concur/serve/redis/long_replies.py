@@ -1,15 +1,17 @@
 """Render replies with many elements in slices, so that the node goes on serving meanwhile."""
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from concur._internal.steps import SLICE_S, Steps, advance, pages
-from concur.machines import Redis
+from concur._internal.steps import SLICE_S, STEP_ITEMS, Steps, advance
+from concur.machines import Redis, Refused
 from concur.machines.batch import RESULT_BYTES_MAX
 from concur.messages import encode
 from concur.serve.redis import replies as r
 from concur.serve.redis.group_commands import ROWS
 from concur.serve.redis.library_commands import PAIRS, POPPED_ELEMENTS
+from concur.serve.redis.oversized import reply_too_large
 from concur.serve.redis.resp import array, bulk
 from concur.serve.redis.transactions import ExecReply, part_replies
 from concur.serve.system.environment import env
@@ -19,12 +21,14 @@ if TYPE_CHECKING:
 
 LONG_BYTES = RESULT_BYTES_MAX
 """A longer result is rendered in slices. It is always the last of its batch."""
+PAGE_BYTES = 1 << 20
+"""Rendering copies a page several times."""
 
 _PAGED = (
     *r.BULKS, *r.POPPED, *r.MAP, *r.SET, *r.SCORES, *r.SCORED_PAIRS, *r.ENTRIES, *r.INTEGERS, *ROWS,
     PAIRS,
 )  # fmt: skip
-_decode = Redis().decode_result
+_decode, _encode_error = Redis().decode_result, Redis().encode_error
 
 
 def render(reply: r.Reply, result: bytes) -> Steps[bytes]:
@@ -32,22 +36,33 @@ def render(reply: r.Reply, result: bytes) -> Steps[bytes]:
     if len(result) > LONG_BYTES and reply in r.SCANNED:
         found = _decode(result)
         cursor, names = (found[0], found[1:]) if type(found[0]) is int else (0, found)
-        return array([bulk(b"%d" % cursor), (yield from _paged(r.BULKS[0], names))])
+        return array([bulk(b"%d" % cursor), (yield from _paged(r.BULKS[0], names, len(result)))])
     if len(result) > LONG_BYTES and type(reply) is not ExecReply and reply in POPPED_ELEMENTS:
         key, *items = _decode(result)
-        return array([bulk(key), (yield from _paged(POPPED_ELEMENTS[reply], items))])
+        rendered = yield from _paged(POPPED_ELEMENTS[reply], items, len(result))
+        return array([bulk(key), rendered])
     is_paged = len(result) > LONG_BYTES and (reply in _PAGED or type(reply) is ExecReply)
     if not is_paged or type(found := _decode(result)) is not tuple:
         return reply(result)
+    size = len(result)
+    del result  # each copy of a long reply is freed before the next but one is made
     if type(reply) is ExecReply:
         return array((yield from render_parts(reply.parts, found)))
-    return (yield from _paged(reply, found))
+    steps = _paged(reply, found, size)
+    del found
+    return (yield from steps)
 
 
-def _paged(reply: r.Reply, found: Sequence[Any]) -> Steps[bytes]:
-    count, rendered = 0, []
-    for page in pages(found):
+def _paged(reply: r.Reply, found: Sequence[Any], size: int) -> Steps[bytes]:
+    """Render `found`, which takes `size` bytes encoded, in pages of `PAGE_BYTES` on average."""
+    pairs = PAGE_BYTES * len(found) // size // 2  # some replies pair their elements
+    length, count, rendered = min(2 * max(pairs, 1), STEP_ITEMS), 0, []
+    rest = list(found)
+    del found
+    for at in range(0, len(rest), length):
         yield
+        page = rest[at : at + length]
+        rest[at : at + length] = [None] * len(page)
         header, _, items = reply(encode(page)).partition(b"\r\n")
         count += int(header[1:])
         rendered.append(items)
@@ -67,21 +82,30 @@ def render_parts(parts: Sequence[Any], results: Sequence[bytes]) -> Steps[list[b
 
 
 def render_last(
-    gateway: "Gateway", segments: list[Any], results: list[bytes], done: Callable[[], None]
-) -> None:
+    gateway: "Gateway", segments: list[Any], results: list[bytes], is_read: bool,
+    done: Callable[[], None],
+) -> None:  # fmt: skip
     """Replace a batch's last result and its reply function by the finished reply. Call `done`."""
     places = [(of, at) for *_, of in segments for at, reply in enumerate(of) if callable(reply)]
     replies, at = places[len(results) - 1]
+    most = gateway.budget.reply_bytes_max
+    if is_read and len(results[-1]) > most and type(replies[at]) is not ExecReply:
+        results[-1] = _encode_error(Refused(reply_too_large(most).removeprefix("ERR ")))
     steps = render(replies[at], results[-1])
     results[-1] = encode(None)
 
-    def run_slice() -> None:
-        until_s = env.monotonic() + SLICE_S
-        while (data := advance(steps)) is None:
-            if env.monotonic() > until_s:
-                gateway.soon(run_slice)
-                return
+    def on_rendered(data: bytes) -> None:
         replies[at] = lambda _: data
         done()
 
-    run_slice()
+    _run_slice(gateway, steps, on_rendered)
+
+
+def _run_slice(gateway: "Gateway", steps: Steps[bytes], done: Callable[[bytes], None]) -> None:
+    """Advance `steps`. As a closure, this would leak the reply in a cycle (system/gc_tuning.py)."""
+    until_s = env.monotonic() + SLICE_S
+    while (data := advance(steps)) is None:
+        if env.monotonic() > until_s:
+            gateway.soon(partial(_run_slice, gateway, steps, done))
+            return
+    done(data)

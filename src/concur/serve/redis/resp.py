@@ -131,13 +131,6 @@ class Parser:
         self._at = at + 2
         return number if at > first and data[at] == _CR and data[at + 1] == _LF else -1
 
-    def hold(self, data: bytes) -> None:
-        """Buffer `data` for the next `feed`. Call it only after `take` has paused the parsing."""
-        if self._chunks is None:
-            self._chunks, self._needed = [], 0
-        self._chunks.append(data)
-        self.held += len(data)
-
     def feed(self, data: bytes, take: Callable[[list[bytes]], object]) -> bool:
         """Call `take` with the arguments (at least one) of each request that `data` completes.
 
