@@ -19,6 +19,7 @@ from concur.machines import Machine
 from concur.machines.coordination.machine import KeepsStore
 from concur.machines.redis.keyspace import Keyspace
 from concur.machines.redis.quota import overhead_bytes
+from concur.serve.net.budget import budget_bytes
 
 BASE_BYTES = 64 << 20
 """The memory of an empty node."""
@@ -27,9 +28,9 @@ SLICES_BYTES = 8 << 20
 FORKED_LOG_BYTES, FORKED_COPIES = 256 << 20, 4
 """What a node that forks reserves at most for its log and buffers, and for each byte of state."""
 SPARE_SHARE = 12
-"""The share of the memory that is left for buffers even while a snapshot is installed."""
-BUFFER_SHARE = 8
-"""The share that is left for them at other times."""
+"""The share of the memory that is left for buffers even while a snapshot is installed. At other
+times, they have all of `budget_bytes`.
+"""
 HISTORY_BYTES = 48 << 20
 """The memory of the history that a coordination store keeps however full it is."""
 KEY_OVERHEAD_BYTES = 100
@@ -68,7 +69,7 @@ def log_bytes(limit: int, state_bytes: int, can_evict: bool) -> int:
     It gets a third of what is free, and grows by a third more while a snapshot is saved. The rest
     is for old versions of the state. A restart, which holds the journal twice, also fits.
     """
-    free = limit - BASE_BYTES - limit // BUFFER_SHARE - (1 if can_evict else 2) * state_bytes
+    free = limit - BASE_BYTES - budget_bytes(limit) - (1 if can_evict else 2) * state_bytes
     return free // 3
 
 

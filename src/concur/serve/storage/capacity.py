@@ -200,6 +200,7 @@ class Capacity(Service):
     async def _watch(self) -> None:
         while True:
             self._limit = env.memory_limit()  # an operator can change it at any time
+            self.server.budget.follow(self.memory_limit)
             for _ in range(POLLS_PER_LIMIT):
                 self._measure_versions()
                 self.measure(is_poll=True)
