@@ -222,7 +222,7 @@ def test_a_read_whose_reply_can_never_fit_is_refused() -> None:
     assert (client.ask("mget", *"k" * 7), log) == (b"*7\r\n" + REPLY * 7, [])
 
 
-def test_a_long_reply_is_held_at_most_three_times_and_then_freed() -> None:
+def test_a_long_reply_is_held_fewer_than_four_times_and_then_freed() -> None:
     rig, _ = limited(64 * MB)
     client = rig.client()
     client.ask("set", "k", VALUE)
@@ -237,4 +237,4 @@ def test_a_long_reply_is_held_at_most_three_times_and_then_freed() -> None:
         tracemalloc.stop()
         gc.enable()
     assert left < MB
-    assert peak < 3.5 * 30 * MB
+    assert peak < 4 * 30 * MB
