@@ -332,8 +332,7 @@ _METHODS = (
      _read(pb.LeaseTimeToLiveRequest, time_to_live)),
     ("Lease/LeaseLeases", "lease/leases kv/lease/leases",
      _read(pb.LeaseLeasesRequest, list_leases)),
-    # Patroni lists the members before it logs in.
-    ("Cluster/MemberList", "cluster/member/list", _open(pb.MemberListRequest, member_list)),
+    ("Cluster/MemberList", "cluster/member/list", _monitor(pb.MemberListRequest, member_list)),
     ("Maintenance/Status", "maintenance/status", _monitor(pb.StatusRequest, status)),
     ("Maintenance/Alarm", "maintenance/alarm", _monitor(pb.AlarmRequest, alarm)),
     ("Maintenance/Defragment", "maintenance/defragment", _admin(pb.DefragmentRequest, defragment)),
