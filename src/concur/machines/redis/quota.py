@@ -17,8 +17,8 @@ EMPTY_BYTES = 64
 
 LOOSE_BYTES, PAGE_BYTES, BUCKET_BYTES = 230, 110, 170
 """What Python's objects add to a loose value, to a page, and to a bucket of expiry times."""
-FRAGMENTS_SHARE = 6
-"""Pages grow in small steps, and leave gaps in the heap of up to this share of their size."""
+FRAGMENTS_SHARE = 3
+"""Each write replaces a page, which leaves gaps in the heap of about this share of their size."""
 
 GROWING = frozenset((
     cmd.Set, cmd.SetWith, cmd.MSet, cmd.IncrBy, cmd.IncrByFloat, cmd.Append, cmd.HashSet,
