@@ -238,8 +238,11 @@ class Disk:
 
     def create(self, name: str) -> int:
         """Create a new, empty file and return a descriptor for writing to it."""
-        flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | _NO_ACCESS_TIME
+        flags = os.O_RDWR | os.O_CREAT | os.O_EXCL
         file = self.reserve.cover(self._open_file, self.directory / name, flags)
+        if _NO_ACCESS_TIME:
+            with contextlib.suppress(OSError):  # only the owner may, and some volumes map owners
+                fcntl.fcntl(file, fcntl.F_SETFL, _NO_ACCESS_TIME)
         self._inodes[file] = Inode(self.directory, file)
         return file
 
