@@ -9,9 +9,12 @@ import pytest
 from concur._internal.steps import STEP_ITEMS
 from concur.machines import Batch, MachineError, Redis
 from concur.machines import redis as m
+from concur.machines.base import Refused
 from concur.machines.batch import RESULT_BYTES_MAX
 from concur.machines.redis import machine, runs
 from concur.machines.redis.keyspace import bind
+from concur.machines.redis.sorted_sets import parse_score
+from concur.machines.redis.values import to_integer
 from tests.machines.level_4_transcript import transcript
 from tests.machines.redis_helpers import REDIS, after, command, results, within
 
@@ -40,8 +43,24 @@ def test_a_mix_of_short_commands_takes_one_step() -> None:
 
 def test_a_batch_pauses_between_runs_of_many_elements() -> None:
     push = m.ListPush(b"l", (b"x",) * STEP_ITEMS)
-    commands = (push,) * (3 * runs.ELEMENTS_MAX // STEP_ITEMS)
+    commands = (push,) * (3 * runs.RUN_ELEMENTS_MAX // STEP_ITEMS)
     assert len(list(BATCH.apply_steps(REDIS.initial(), commands))) == 2
+
+
+@pytest.mark.parametrize("text", ["incrbyfloat n 0.1", "hincrbyfloat h f 0.1"])
+def test_a_batch_pauses_between_floating_point_increments(text: str) -> None:
+    assert len(list(BATCH.apply_steps(REDIS.initial(), (command(text),) * 3))) == 2
+
+
+def test_a_long_value_is_not_scanned_for_digits() -> None:
+    class Unscanned(bytes):
+        def isdigit(self) -> bool:
+            raise AssertionError("the whole value was scanned")
+
+    digits = Unscanned(b"1" * 1000)
+    assert to_integer(digits) is None
+    with pytest.raises(Refused, match="not a valid float"):
+        parse_score(digits)
 
 
 def test_a_run_ends_when_its_results_are_full() -> None:

@@ -1,4 +1,4 @@
-"""What the commands of all collections share: loading, storing, ranges and scans.
+"""What the commands of all collections share: lookups, ranges and scans.
 
 A command costs logarithmic time for each element that it reads or changes. Changing a collection
 keeps its TTL, and removing its last element deletes the key, unless it is a stream.
@@ -12,8 +12,6 @@ from concur.machines.redis import commands as cmd
 from concur.machines.redis.commands import ELEMENTS_MAX, REPLY_LENGTH_MAX
 from concur.machines.redis.globs import glob
 from concur.machines.redis.keyspace import Keyspace, value_at
-from concur.machines.redis.keyspace import load as load
-from concur.machines.redis.keyspace import store as store
 from concur.machines.redis.limits import TOO_COSTLY, TOO_LONG, allowed, limited
 from concur.machines.redis.pages import Expiring
 from concur.machines.redis.tree import Tree

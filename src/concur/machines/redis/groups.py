@@ -10,10 +10,10 @@ from concur._internal.steps import Steps, map_pages
 from concur.machines.base import INT_MAX, Refused
 from concur.machines.redis import commands as cmd
 from concur.machines.redis import group_records
-from concur.machines.redis.collections import load, pairs, store
+from concur.machines.redis.collections import pairs
 from concur.machines.redis.commands import REPLY_LENGTH_MAX
 from concur.machines.redis.group_records import ID_BYTES, NO_ID, Delivery, Group
-from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, value_at
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, load, store, value_at
 from concur.machines.redis.limits import TOO_LONG
 from concur.machines.redis.streams import format_id, parse_bound, parse_id
 from concur.machines.redis.values import Collection, Value

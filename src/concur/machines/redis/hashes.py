@@ -4,9 +4,9 @@ from itertools import chain
 
 from concur._internal.steps import Steps, map_pages
 from concur.machines.redis import commands as cmd
-from concur.machines.redis.collections import length_at, load, look_up, matching, scan, store
+from concur.machines.redis.collections import length_at, look_up, matching, scan
 from concur.machines.redis.commands import ELEMENTS_MAX
-from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, value_at
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, load, store, value_at
 from concur.machines.redis.limits import bounded, limited
 from concur.machines.redis.tree import Tree
 from concur.machines.redis.unlimited import use_exemption

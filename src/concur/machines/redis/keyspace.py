@@ -259,7 +259,7 @@ def _stored_at(space: Any, key: bytes) -> Stored | None:
     if type(space) is not Draft:
         stored: Stored | None = space.values.get(key)
         return stored
-    draft = space
+    draft = space  # the .pxd types this variable, so that compiled code can call the C method
     return draft.get(key)
 
 

@@ -6,9 +6,9 @@ from itertools import islice
 from concur._internal.steps import Steps
 from concur.machines.base import Refused
 from concur.machines.redis import commands as cmd
-from concur.machines.redis.collections import indexes, load, read, read_steps, store
+from concur.machines.redis.collections import indexes, read, read_steps
 from concur.machines.redis.commands import WRITTEN_MAX
-from concur.machines.redis.keyspace import Applied, Handlers, Keyspace
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, load, store
 from concur.machines.redis.limits import bounded, limited
 from concur.machines.redis.tree import EMPTY
 from concur.machines.redis.unlimited import use_exemption

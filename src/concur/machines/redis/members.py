@@ -5,8 +5,8 @@ from itertools import chain
 from concur._internal.steps import Steps, map_pages
 from concur.machines.redis import commands as cmd
 from concur.machines.redis import lists, sets, sorted_sets
-from concur.machines.redis.collections import load, scan
-from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, lifted, value_at
+from concur.machines.redis.collections import scan
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, lifted, load, value_at
 from concur.machines.redis.limits import bounded
 
 

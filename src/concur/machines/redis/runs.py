@@ -17,16 +17,15 @@ from concur.machines.redis import commands as cmd
 from concur.machines.redis.keyspace import Draft, Keyspace, database, with_database
 from concur.machines.redis.transactions import unwrap
 
-ELEMENTS_MAX = 2048
+RUN_ELEMENTS_MAX = 2048
 """The keys and elements after which a run ends. Nothing else runs meanwhile."""
 
 SHORT: dict[type, str] = {
     **dict.fromkeys((
-        cmd.Get, cmd.Set, cmd.SetWith, cmd.GetDelete, cmd.GetExpire, cmd.IncrBy, cmd.IncrByFloat,
-        cmd.Cas, cmd.StrLen, cmd.Expire, cmd.ExpireTime, cmd.TypeOf, cmd.Length, cmd.HashLength,
-        cmd.HashFieldLength, cmd.HashIncrBy, cmd.HashIncrByFloat, cmd.ListLength, cmd.ListMove,
-        cmd.ListSet, cmd.ListTrim, cmd.SortedRank, cmd.SortedCount, cmd.KeyOverdue,
-        cmd.DeleteOverdue,
+        cmd.Get, cmd.Set, cmd.SetWith, cmd.GetDelete, cmd.GetExpire, cmd.IncrBy, cmd.Cas,
+        cmd.StrLen, cmd.Expire, cmd.ExpireTime, cmd.TypeOf, cmd.Length, cmd.HashLength,
+        cmd.HashFieldLength, cmd.HashIncrBy, cmd.ListLength, cmd.ListMove, cmd.ListSet,
+        cmd.ListTrim, cmd.SortedRank, cmd.SortedCount, cmd.KeyOverdue, cmd.DeleteOverdue,
     ), ""),
     **dict.fromkeys((cmd.MGet, cmd.Exists, cmd.Delete), "keys"),
     **dict.fromkeys((cmd.HashGet, cmd.HashDelete), "fields"),
@@ -36,7 +35,11 @@ SHORT: dict[type, str] = {
     ), "items"),
     cmd.ListPop: "count",
 }  # fmt: skip
-"""The commands whose handlers take a draft, each with the field that its time depends on."""
+"""The commands whose handlers take a draft, each with the field that its time depends on.
+
+None may scan a stored value that it does not return: a run could do so thousands of times. The
+floating-point increments are absent because their exact arithmetic is slow.
+"""
 
 _encode = msgspec.msgpack.Encoder().encode
 _NONE = _encode(None)
@@ -58,7 +61,7 @@ def apply_run(
             except (BadInput, RecursionError):
                 break
         count = _count_elements(command)
-        if count > STEP_ITEMS or elements >= ELEMENTS_MAX or size >= bytes_max:
+        if count > STEP_ITEMS or elements >= RUN_ELEMENTS_MAX or size >= bytes_max:
             break
         if number not in drafts:
             drafts[number] = Draft(database(state, number))

@@ -6,9 +6,9 @@ from hashlib import blake2b
 from concur._internal.steps import Steps, pages
 from concur.machines.base import Refused
 from concur.machines.redis import commands as cmd
-from concur.machines.redis.collections import load, look_up, matching, read_steps, store
+from concur.machines.redis.collections import look_up, matching, read_steps
 from concur.machines.redis.commands import REPLY_LENGTH_MAX, WRITTEN_MAX
-from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, unbind
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, load, store, unbind
 from concur.machines.redis.limits import TOO_LONG, bounded, limited
 from concur.machines.redis.sorted_sets import score_text
 from concur.machines.redis.values import CHECKSUM_BYTES, Collection, placed

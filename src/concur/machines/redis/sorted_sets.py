@@ -13,9 +13,9 @@ from concur._internal.steps import Steps, map_pages, pages
 from concur.machines.base import Refused
 from concur.machines.redis import commands as cmd
 from concur.machines.redis import values
-from concur.machines.redis.collections import indexes, load, look_up, read, read_steps, store
+from concur.machines.redis.collections import indexes, look_up, read, read_steps
 from concur.machines.redis.commands import ELEMENTS_MAX, REPLY_LENGTH_MAX
-from concur.machines.redis.keyspace import Applied, Handlers, Keyspace
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, load, store
 from concur.machines.redis.limits import bounded
 from concur.machines.redis.tree import Tree
 from concur.machines.redis.unlimited import use_exemption
@@ -36,7 +36,7 @@ def to_float(text: bytes) -> float | None:
 
 def parse_score(text: bytes, problem: str = values.NOT_A_FLOAT) -> float:
     """Parse a number that a double can hold. Raises Refused with `problem`."""
-    if text.isdigit() and len(text) < 20:
+    if len(text) < 20 and text.isdigit():
         return float(text)
     number, digits = to_float(text), text.lower().partition(b"e")[0]
     overflows = number is not None and math.isinf(number) and b"inf" not in digits
@@ -81,7 +81,8 @@ def _rank_of(order: Tree, by: cmd.By, bound: bytes, is_high: bool) -> int:
     if order and not order.slice(len(order) - 1)[0].startswith(prefix) and use_exemption():
         # Redis leaves differing scores unspecified, but finds names that rise with the scores.
         positions = range(len(order))
-        return bisect_left(positions, name, key=lambda at: order.slice(at, at + 1)[0][SCORE_BYTES:])
+        compared = slice(SCORE_BYTES, SCORE_BYTES + len(name))  # a member may be very long
+        return bisect_left(positions, name, key=lambda at: order.slice(at, at + 1)[0][compared])
     return order.rank(prefix + name)
 
 

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from concur._internal.steps import STEP_ITEMS, Steps
 from concur.machines.base import Refused
 from concur.machines.redis import commands as cmd
-from concur.machines.redis.collections import load, read, store
+from concur.machines.redis.collections import read
 from concur.machines.redis.commands import ELEMENTS_MAX, REPLY_LENGTH_MAX
 from concur.machines.redis.group_records import counted
-from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, value_at
+from concur.machines.redis.keyspace import Applied, Handlers, Keyspace, load, store, value_at
 from concur.machines.redis.limits import TOO_LONG, limited
 from concur.machines.redis.tree import Tree
 from concur.machines.redis.values import Collection

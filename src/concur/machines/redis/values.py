@@ -132,7 +132,7 @@ def type_name(value: Value | None) -> str:
 
 def to_integer(digits: bytes) -> int | None:
     """Parse a 64-bit integer as Redis does: no spaces, plus sign or leading zeros."""
-    if digits.isdigit() and len(digits) < 19 and digits[0] != _ZERO:
+    if len(digits) < 19 and digits.isdigit() and digits[0] != _ZERO:
         return int(digits)
     try:
         number = int(digits) if len(digits) <= 20 else None

@@ -41,12 +41,12 @@ from concur.serve.redis.commands import (
     unknown,
     wrong_arity,
 )
+from concur.serve.redis.jobs import Job, needs_job
 from concur.serve.redis.local import TABLE, WHILE_SUBSCRIBED, LocalCommand
 from concur.serve.redis.outage import is_failure
 from concur.serve.redis.oversized import check_reply_size, lacks_memory
 from concur.serve.redis.replies import BULK, DONE, Reply
 from concur.serve.redis.resp import PRE_AUTH_LIMITS, QUEUED, Parser, ProtocolError, error
-from concur.serve.redis.scripts import Job, needs_job
 from concur.serve.redis.ticks import TIMED, sets_expiry
 from concur.serve.redis.transactions import Deferred, Part, Script, Transaction, exec_reply
 from concur.serve.redis.waiters import Waiter

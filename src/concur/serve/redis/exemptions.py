@@ -26,10 +26,10 @@ from concur.features import QUOTAS
 from concur.machines import MachineError, Redis, Refused
 from concur.machines.base import INT_MAX
 from concur.machines.redis import commands as m
-from concur.machines.redis.collections import SCANNED_MAX, indexes, length_at, load
+from concur.machines.redis.collections import SCANNED_MAX, indexes, length_at
 from concur.machines.redis.hashes import exceeds_count
 from concur.machines.redis.key_table import size_of
-from concur.machines.redis.keyspace import Keyspace, database, key_counts, value_at
+from concur.machines.redis.keyspace import Keyspace, database, key_counts, load, value_at
 from concur.machines.redis.limits import TOO_LONG
 from concur.machines.redis.transactions import SEARCHES, VARIABLE, keys_of, members_of
 from concur.messages import encode

@@ -39,9 +39,7 @@ from concur.messages import encode
 from concur.serve.pipeline import reservations
 from concur.serve.pipeline.reservations import RENEW_S, Reservation, Reservations, update_command
 from concur.serve.redis.attempts import KEYS_MAX, Attempt, Terms
-from concur.serve.redis.jobs import Job as Job
-from concur.serve.redis.jobs import answer, in_slices, long_exec, may_grow
-from concur.serve.redis.jobs import needs_job as needs_job
+from concur.serve.redis.jobs import Job, answer, in_slices, long_exec, may_grow
 from concur.serve.redis.lua import Interpreter
 from concur.serve.redis.replies import OOM, error_reply
 from concur.serve.redis.resp import error
