@@ -1,12 +1,12 @@
 """Short commands that add much data stop at the memory budget, also between two polls."""
 
 from concur.serve.net.addresses import split_address
-from concur.serve.storage import budget, capacity
+from concur.serve.storage import capacity, memory_plan
 from tests.lifecycle.clusters import founded
 
 
 def test_a_pipeline_of_copies_stops_near_the_memory_budget(monkeypatch):
-    monkeypatch.setattr(budget, "sliced", lambda *_: budget.Budget(4 << 20))
+    monkeypatch.setattr(memory_plan, "sliced", lambda *_: memory_plan.MemoryPlan(4 << 20, 0))
     monkeypatch.setattr(capacity, "POLL_S", 1000)
     with founded() as (site, host, _, _):
         assert site.redis(host, "SETBIT b 8000000 1") == b":0\r\n"

@@ -124,6 +124,9 @@ class Embedded(Machine[EmbeddedState, Any]):
         found = self._store.footprint(state.store)
         return found._replace(memory=None) if state.objects.instances else found
 
+    def _may_hold_objects(self) -> bool:
+        return self._has_program
+
     def read_only(self, command: Any) -> bool:
         if type(command) in _OBJECT_COMMANDS:
             return type(command) in READS

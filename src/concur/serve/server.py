@@ -164,7 +164,7 @@ class Server:
         self.clock = Clock(self)
         self.commits = Commits(self)
         self.health = Health(self)
-        self.capacity = Capacity(self, lambda: self._first.started, self._memory_of_groups)
+        self.capacity = Capacity(self, lambda: self._first.started, self._capacities)
         self.space = Fullness(self, self.capacity)
         self.shortage = Shortage(self, self.capacity, self.space)
         self.marks = Marks(self, self.commits)
@@ -255,8 +255,8 @@ class Server:
         directory = self.config.path(self.config.directory)
         return directory, self.identity, kinds, stored_machine(self.protocol, self.machine)
 
-    def _memory_of_groups(self) -> int:
-        return sum([each.capacity.memory for each in self._first.groups.values()])
+    def _capacities(self) -> list[Capacity]:
+        return [each.capacity for each in self._first.groups.values()]
 
     def make_store(self, group: str | None = None) -> None:
         """Create this node's storage for a new cluster, or only for the new `group`.

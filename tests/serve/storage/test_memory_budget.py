@@ -1,11 +1,15 @@
 """What a node admits, and how it keeps its log and old versions within its memory."""
 
 import os
+import subprocess
 import sys
 import tracemalloc
+from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
+from concur.embedded.machine import Embedded
 from concur.logs import Evicted, Log
 from concur.machines import Redis
 from concur.machines.coordination import Coordination, Put
@@ -13,11 +17,11 @@ from concur.machines.redis import Set, SetWith
 from concur.parts.transfer import TakeSnapshot
 from concur.protocols.raft import Raft
 from concur.serve.client import AsyncClient
-from concur.serve.storage import budget, capacity, eviction, versions
+from concur.serve.net.budget import BYTES_MIN, Budget, process_budget
+from concur.serve.storage import capacity, eviction, memory_plan, versions
 from concur.serve.storage.disk import Damaged
 from concur.serve.storage.scrub import rewrite_journal
 from concur.serve.system.environment import env
-from concur.serve.system.memory import memory_in_use
 from tests.polling import async_until
 from tests.serve.backup.clusters import play
 from tests.serve.servers import nodes
@@ -30,16 +34,17 @@ def test_a_gibibyte_admits_400_mib_of_4_kb_values():
     state = machine.initial()
     for number in range(400 * MIB // len(value)):
         state, _ = machine.apply(state, Set(b"key:%012d" % number, value))
-    size = machine.footprint(state).memory + budget.overhead(machine, state)
-    assert size < budget.sliced(1024 * MIB, machine, can_evict=True).state
-    assert budget.forked(1024 * MIB).state == 176 * MIB
+    size = machine.footprint(state).memory + memory_plan.overhead(machine, state)
+    assert size < memory_plan.sliced(1024 * MIB, machine, can_evict=True).state
+    assert memory_plan.forked(1024 * MIB).state == 176 * MIB
 
 
 @pytest.mark.parametrize("limit", [4 * MIB, 100 * MIB, 256 * MIB, 1 << 30, 1 << 36])
 @pytest.mark.parametrize("machine", [Redis(), Coordination()])
 @pytest.mark.parametrize("can_evict", [False, True])
 def test_slices_never_admit_less_than_a_fork(limit, machine, can_evict):
-    assert budget.forked(limit).state <= budget.sliced(limit, machine, can_evict).state < limit / 2
+    plan = memory_plan.sliced(limit, machine, can_evict)
+    assert memory_plan.forked(limit).state == plan.footprint <= plan.state < limit / 2
 
 
 @pytest.mark.parametrize(
@@ -58,9 +63,83 @@ def test_the_counted_size_covers_the_objects_of_a_state(machine, write):
         state, _ = machine.apply(state, write(b"key:%012d" % number, number))
     allocated, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
-    size = machine.footprint(state).memory + budget.overhead(machine, state)
-    history = 0 if isinstance(machine, Redis) else budget.HISTORY_BYTES * 20_000 // 200_000
+    size = machine.footprint(state).memory + memory_plan.overhead(machine, state)
+    history = 0 if isinstance(machine, Redis) else memory_plan.HISTORY_BYTES * 20_000 // 200_000
     assert allocated < size + history < 2 * allocated
+
+
+@pytest.mark.parametrize(
+    ("machine", "write"),
+    [
+        (Redis(), lambda key, n: SetWith(key, b"1", at_ms=10**6 + 1000 * n)),
+        (Coordination(), lambda key, n: Put(key, b"12345678")),
+    ],
+)
+def test_a_node_admits_what_a_fork_would(tmp_path, machine, write):
+    state = machine.initial()
+    for number in range(5000):
+        state, _ = machine.apply(state, write(b"key:%012d" % number, number))
+    footprint, overhead = machine.footprint(state).memory, memory_plan.overhead(machine, state)
+
+    def measured(server, share, held):
+        """Return the capacity of a node whose forked plan `footprint` fills to `share`."""
+        limit = int(32 * footprint / share)
+        assert memory_plan.forked(limit).state == pytest.approx(footprint / share, abs=1)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(type(server), "committed", SimpleNamespace(machine_state=held))
+            patch.setattr(server.capacity, "_limit", (limit, "test"))
+            server.capacity.measure(is_poll=True)
+            return server.capacity, list(server.capacity.findings())
+
+    async def scenario():
+        async with nodes(tmp_path, replicas=1, machine=machine.name) as cluster:
+            server = cluster.servers["r1"]
+            empty = server.committed.machine_state
+            held = state if isinstance(machine, Redis) else replace(empty, store=state)
+            node, _ = measured(server, 0.85, empty)
+            assert node.fits(footprint + overhead, True, overhead)
+            assert not node.fits(footprint + overhead, True)
+            node, findings = measured(server, 0.78, held)
+            assert (node.memory, findings) == (footprint + overhead, [])
+            assert not measured(server, 0.99, held)[0].lacks_memory
+            assert node.free_memory() > 0
+            assert measured(server, 1.01, held)[0].lacks_memory
+
+    play(scenario)
+
+
+def test_a_machine_that_may_hold_objects_never_plans_for_slices(tmp_path, monkeypatch):
+    async def scenario():
+        async with nodes(tmp_path, replicas=1, machine="coordination") as cluster:
+            server = cluster.servers["r1"]
+            assert capacity._sliced_replica(server) is server.replica
+            monkeypatch.setattr(server.upgrades.machine, "inner", Embedded({}))
+            assert capacity._sliced_replica(server) is None
+
+    play(scenario)
+
+
+def test_a_cluster_below_level_3_forks_with_the_smaller_plan(tmp_path):
+    async def scenario():
+        async with nodes(tmp_path, replicas=1, machine="redis") as cluster:
+            server = cluster.servers["r1"]
+            node, forked = server.capacity, memory_plan.forked(server.capacity.memory_limit).state
+            for level, slices in ((2, False), (3, True)):
+                server.upgrades.machine.feature_level = level
+                node.measure()
+                assert server.store.uses_slices() == (node.free_memory() > forked) == slices
+
+    play(scenario)
+
+
+def test_the_clients_get_their_budget_back_after_the_last_cap():
+    budget = process_budget(1024 * MIB, print)
+    with budget.capped(85 * MIB):
+        with budget.capped(MIB):
+            assert budget.limit == BYTES_MIN
+        budget.follow(2048 * MIB)
+        assert budget.limit == 85 * MIB
+    assert budget.limit == 256 * MIB
 
 
 def evicted(log):
@@ -130,13 +209,16 @@ def test_a_damaged_entry_is_not_returned(tmp_path):
 def test_a_crowded_follower_evicts_its_log_before_it_takes_in_a_snapshot(tmp_path, monkeypatch):
     seen, evict = [], eviction.evict_logs
 
+    caps, capped = [], Budget.capped
+    monkeypatch.setattr(Budget, "capped", lambda *args: caps.append(args[1]) or capped(*args))
+
     async def note(store, replica):
         await evict(store, replica)
         seen.append((count_evicted(replica.log), replica.incoming.offset / replica.incoming.total))
 
     monkeypatch.setattr(eviction, "evict_logs", note)
     monkeypatch.setattr(eviction, "EARLY_BYTES", 1)
-    monkeypatch.setattr(budget, "usable", lambda limit: 0)
+    monkeypatch.setattr(memory_plan, "usable", lambda limit: 0)
 
     async def scenario():
         raft = Raft(lag_max=0, chunk_bytes_max=10_000)
@@ -159,6 +241,7 @@ def test_a_crowded_follower_evicts_its_log_before_it_takes_in_a_snapshot(tmp_pat
             ((count, fetched),) = seen
             assert count == 1
             assert fetched < 0.5
+            assert caps == [memory_plan.spare_bytes(behind.capacity.memory_limit)]
             assert len(behind.replica.machine_state.values) == 3
 
     play(scenario)
@@ -219,11 +302,20 @@ def test_old_versions_of_a_follower_stop_the_writers_until_it_falls_behind(tmp_p
     play(scenario)
 
 
+ALLOCATIONS = """
+import os, sys
+from concur.serve.system.memory import memory_in_use
+
+size, before = int(sys.argv[1]), memory_in_use(0)
+values = [os.urandom(size) for _ in range((40 << 20) // size)]
+assert memory_in_use(0) > before + (30 << 20)
+values = values[::50]  # the allocator cannot give the pages back
+assert memory_in_use(0) < before + (10 << 20)
+"""
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems do not tell")
 @pytest.mark.parametrize("size", [200, 4096])  # for Python's allocator, and for the C library's
 def test_the_memory_in_use_follows_allocations(size):
-    before = memory_in_use(0)
-    values = [os.urandom(size) for _ in range(40 * MIB // size)]
-    assert memory_in_use(0) > before + 30 * MIB
-    values = values[::50]  # the allocator cannot give the pages back
-    assert memory_in_use(0) < before + 10 * MIB
+    """In a new process, since earlier tests leave trimmed pages that blur the measure."""
+    subprocess.run([sys.executable, "-c", ALLOCATIONS, str(size)], check=True)

@@ -243,7 +243,7 @@ class Redis(Machine[Keyspace, Any]):
 
     def snapshot_pieces(self, state: Keyspace, level: int) -> Iterable[bytes]:
         old = level < features.COLLECTIONS and to_version_1(state)
-        return (old,) if old else to_pieces(state)
+        return (old,) if old else to_pieces(state, level)
 
     def restore(self, data: bytes) -> Keyspace:
         return finish(from_snapshot_steps(BytesIO(data).read, len(data)))

@@ -4,7 +4,8 @@ Version 4 adds the quota to `_End`, and consumer groups to streams (`group_recor
 only for a state that has either.
 
 Version 3 adds sets, sorted sets, streams and `_Lifted`. A large collection is a number of
-`_Pairs` and a `_Large`. It is written only for a state that version 2 cannot hold.
+`_Pairs` and a `_Large`. It is written for a state that version 2 cannot hold. From feature level 3
+on, it is also written for a collection of over `ROW_BYTES_MAX`, which is one row in version 2.
 
 Version 2 is `MAGIC` and a sequence of frames (`concur.machines.frames`): for each database a
 `_Database`, its `_Pages` and its `_Loose` values, and finally `_End`. The expiry index is rebuilt.
@@ -23,6 +24,7 @@ from msgspec.structs import replace
 
 from concur._internal.steps import SORTED_ITEMS, Steps, advance, batched, finish, sort_steps
 from concur.errors import BadInput
+from concur.features import ANNOUNCED, COLLECTIONS
 from concur.machines.digest import entries
 from concur.machines.frames import FRAME_ITEMS, FrameReader, frame_pieces, in_frames
 from concur.machines.redis import values
@@ -36,6 +38,9 @@ from concur.messages import decode, encode
 from concur.values import Map
 
 MAGIC, MAGIC_3, MAGIC_4 = b"keyspace-2\n", b"keyspace-3\n", b"keyspace-4\n"
+
+ROW_BYTES_MAX = 256 << 10
+"""A larger collection takes too long, and too much memory, to encode or restore in one step."""
 
 
 class _Frame(msgspec.Struct, frozen=True, array_like=True):
@@ -87,11 +92,21 @@ class _Version1(_Frame, frozen=True):
 
 def needs_version_4(state: Keyspace) -> bool:
     """Return whether `state` holds anything that came with feature level 4."""
-    return finish(_magic_of(state)) == MAGIC_4
+    return finish(_magic_of(state, COLLECTIONS)) == MAGIC_4
 
 
-def _magic_of(state: Keyspace) -> Steps[bytes]:
-    """Return the magic string of the earliest version from 2 on that can hold `state`."""
+def has_large_collection(state: Keyspace) -> Steps[bool]:
+    """Return whether `state` holds a collection of over `ROW_BYTES_MAX`."""
+    for space in (state, *state.databases.values()):
+        for batch in _collections(space):
+            if any(_exceeds_row(each) for _, each in batch):
+                return True
+            yield
+    return False
+
+
+def _magic_of(state: Keyspace, level: int) -> Steps[bytes]:
+    """Return the magic string of the earliest version from 2 on that suits `state` at `level`."""
     if state.quota:
         return MAGIC_4
     magic = MAGIC_3 if state.lifted else MAGIC
@@ -100,6 +115,8 @@ def _magic_of(state: Keyspace) -> Steps[bytes]:
             if any(each.kind == "stream" and each.order for _, each in batch):
                 return MAGIC_4
             if any(each.kind not in ("hash", "list") for _, each in batch):
+                magic = MAGIC_3
+            if level >= ANNOUNCED and any(_exceeds_row(each) for _, each in batch):
                 magic = MAGIC_3
             yield
     return magic
@@ -112,9 +129,9 @@ def _collections(space: Keyspace) -> Iterator[list[tuple[bytes, Collection]]]:
         yield [(key, value) for key, value in found if type(value) is Collection]
 
 
-def to_pieces(state: Keyspace) -> Iterator[bytes]:
+def to_pieces(state: Keyspace, level: int = COLLECTIONS) -> Iterator[bytes]:
     """Encode `state` in pieces. The first that is not empty is the magic string."""
-    steps = _magic_of(state)
+    steps = _magic_of(state, level)
     while (magic := advance(steps)) is None:
         yield b""
     yield from frame_pieces(_frames(state, magic != MAGIC), magic)
@@ -141,8 +158,12 @@ def _loose(space: Keyspace, key: bytes) -> tuple[bytes, Any, int | None]:
     return (key, found.value, found.at_ms) if type(found) is Expiring else (key, found, None)
 
 
+def _exceeds_row(value: Collection) -> bool:
+    return value.items.volume + value.order.volume > ROW_BYTES_MAX
+
+
 def _is_large(value: Collection) -> bool:
-    return max(len(value.items), len(value.order)) > WIDTH_MAX
+    return max(len(value.items), len(value.order)) > WIDTH_MAX or _exceeds_row(value)
 
 
 def _frames_of(key: bytes, value: Collection, at_ms: int | None) -> Iterator[Any]:

@@ -123,7 +123,7 @@ def _job(server: Source, header: Header, name: str) -> Job:
     return Job(
         name,
         lambda out: out.write(slicer),
-        lambda written: files.verify(folder / written),
+        lambda written: files.verify(folder / written).check(machine),
         lambda: None,
         lost=lambda: None,
         slicer=slicer,

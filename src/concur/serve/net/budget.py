@@ -19,6 +19,7 @@ import asyncio
 import sys
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -95,6 +96,7 @@ class Budget:
         self.counters: Counter[str] = Counter()
         self._soon, self._later, self._log = soon, later, log
         self._accounts: dict[Consumer, _Account] = {}
+        self._caps: list[int] = []
         self._reserved = 0
         self._line: OrderedDict[Consumer, _Account] = OrderedDict()
         self._turns: dict[Consumer, _Account] = {}
@@ -103,8 +105,23 @@ class Budget:
     def follow(self, memory_limit: int) -> None:
         """Take the size that suits the process's `memory_limit`, if that has changed."""
         if memory_limit != self.memory_limit:
-            self.memory_limit, self.limit = memory_limit, budget_bytes(memory_limit)
-            self._on_change()
+            self.memory_limit = memory_limit
+            self._resize()
+
+    @contextmanager
+    def capped(self, size: int) -> Iterator[None]:
+        """Shrink to `size`, but not below `BYTES_MIN`, while the node needs the memory itself."""
+        self._caps.append(size)
+        self._resize()
+        try:
+            yield
+        finally:
+            self._caps.remove(size)
+            self._resize()
+
+    def _resize(self) -> None:
+        self.limit = max(min([budget_bytes(self.memory_limit), *self._caps]), BYTES_MIN)
+        self._on_change()
 
     def spare_bytes(self) -> int:
         """Return the memory that is free now, and not promised to the budget; 0 if unknown."""

@@ -108,7 +108,7 @@ class Shortage(Service):
             memory_limit=self._capacity.memory_limit, journal=server.store.journal.size,
             snapshot=server.store.snapshot_bytes, snapshot_index=status.snapshot_index,
             is_short=self._is_short(), lacks=self._lacks, successor=self._successor,
-            request=self._request,
+            request=self._request, overhead=self._capacity.overhead,
         )  # fmt: skip
         for peer in peers:
             self.send(encode(replace(own, answered=self._answered.get(peer, 0))), peer, urgent=True)
@@ -223,7 +223,7 @@ class Shortage(Service):
         for theirs in sources:
             size = max(theirs.memory, theirs.snapshot)
             is_as_large = not with_room and self._capacity.memory_limit >= theirs.memory_limit
-            if not (is_as_large or self._capacity.fits(size, with_room)):
+            if not (is_as_large or self._capacity.fits(size, with_room, theirs.overhead)):
                 return "memory"
             if not self._space.fits(theirs.snapshot, with_room):
                 return "disk"

@@ -44,6 +44,8 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
     """If not 0, it asks the voters for a new snapshot."""
     answered: int = 0
     """The receiver's last `request` for which it has saved one."""
+    overhead: int = 0
+    """The part of `memory` that is not in the machine's footprint."""
 
 
 def quorum_of(protocol: Protocol, founders: int, voters: int) -> int:

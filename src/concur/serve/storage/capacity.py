@@ -3,24 +3,26 @@
 A replica must store whatever the others commit, so its report of no room stops growth everywhere.
 It withdraws that report if it can fall behind instead (`concur.serve.ops.shortage`).
 
-`concur.serve.storage.budget` says how much of the memory the state and the log may take.
+`concur.serve.storage.memory_plan` says how much of the memory the state and the log may take.
 """
 
 import asyncio
 import math
 import sys
 from collections.abc import Callable, Iterator
-from typing import Any
+from contextlib import AbstractContextManager
+from typing import Any, Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
 from concur._internal.hooks import hook
-from concur.features import COLLECTIONS, QUOTAS
+from concur._internal.steps import advance
+from concur.features import ANNOUNCED, QUOTAS
 from concur.logs import Log
 from concur.machines import Machine, Redis
 from concur.machines.redis.keyspace import Keyspace
 from concur.machines.redis.quota import EMPTY_BYTES, used_bytes
-from concur.machines.redis.snapshot import needs_version_4
+from concur.machines.redis.snapshot import has_large_collection, needs_version_4
 from concur.messages import encode
 from concur.node import Node
 from concur.parts.parameters import LOG_ENTRIES_MAX
@@ -30,7 +32,7 @@ from concur.serve.ops.findings import Finding
 from concur.serve.pipeline.room import EXPANSION_MAX, ROUTE, Report, Resource
 from concur.serve.pipeline.throttle import LOG
 from concur.serve.service import Service
-from concur.serve.storage import budget, eviction
+from concur.serve.storage import eviction, memory_plan
 from concur.serve.system.environment import env
 
 POLL_S, POLLS_PER_LIMIT = 0.25, 20
@@ -54,24 +56,33 @@ REJOINING = 0.9
 REFUSED = ", so writes that add data are refused"
 
 
+@runtime_checkable
+class HoldsObjects(Protocol):
+    """A machine whose state may come to include users' objects, which are encoded in one step."""
+
+    def _may_hold_objects(self) -> bool: ...
+
+
 class Capacity(Service):
     """One group's room on this node."""
 
     route = ROUTE
 
     def __init__(
-        self, server: Core, started: Callable[[], bool], memory: Callable[[], int]
+        self, server: Core, started: Callable[[], bool], groups: Callable[[], list["Capacity"]]
     ) -> None:
-        """`started` and `memory` describe the process: all of its groups together."""
+        """`started` and `groups` describe the process: all of its groups together."""
         super().__init__(server)
-        self._all_started, self._all_memory = started, memory
+        self._all_started, self._groups = started, groups
         self.lacks_memory = False
         self.is_withdrawn = False
         self.on_full: Callable[[], None] = lambda: None
         """Called before the node reports a full disk or memory. It may `withdraw`."""
         self.memory = self.used = self.quota = 0
-        self._total = self._budget = 0  # of all groups in this process
-        self._history_bytes = 0  # set aside, in addition to the budget
+        self.overhead = 0
+        """The part of `memory` that is not in the machine's footprint."""
+        self._total = self._total_overhead = self._budget = 0  # of all groups in this process
+        self._plan = memory_plan.MemoryPlan(0, 0)
         self._sliced: Snapshots[Any] | None = None  # the replica, if it may save in slices
         self._has_log = False  # in a `Log`, which can be evicted
         self._written = self._disk_call = 0
@@ -101,24 +112,28 @@ class Capacity(Service):
     def start(self) -> None:
         server, store = self.server, self.server.store
         store.on_sync.append(self._on_sync)
+        store.on_save = self._on_save
         server.spawn(self._watch())
         self._sliced = replica = _sliced_replica(server)
         if replica is not None:
             self._has_log = Log in map(type, replica.persisted().values())
             store.may_slice = self._may_slice
-            server.spawn(eviction.make_room(store, replica, self._is_crowded))
+            server.spawn(eviction.make_room(store, replica, self._is_crowded, self._cap_clients))
 
     def _may_slice(self) -> bool:
-        """Users' replicated objects, and Redis's first format, are encoded in one step."""
+        """Users' objects are encoded in one step, and so are collections below `ANNOUNCED`."""
         server, machine = self.server, self.server.upgrades.machine
         is_known = machine.inner.footprint(server.committed.machine_state).memory is not None
-        return is_known and machine.feature_level >= COLLECTIONS
+        return is_known and machine.feature_level >= ANNOUNCED
+
+    def _cap_clients(self) -> AbstractContextManager[None]:
+        return self.server.budget.capped(memory_plan.spare_bytes(self.memory_limit))
 
     def _is_crowded(self, snapshot_bytes: int) -> bool:
         """Return whether a snapshot of that size may not fit beside the state and the log."""
-        restored = min(RESTORED_PER_BYTE * snapshot_bytes, self._budget) + 2 * self._history_bytes
+        restored = min(RESTORED_PER_BYTE * snapshot_bytes, self._budget) + 2 * self._plan.history
         held = self._total * (2 if self._holds_versions() else 1) + self.server.store.journal.size
-        return held + restored > budget.usable(self.memory_limit)
+        return held + restored > memory_plan.usable(self.memory_limit)
 
     def _holds_versions(self) -> bool:
         return self.server.store.saver.has_jobs or self.server.store.versions.holders > 0
@@ -154,16 +169,17 @@ class Capacity(Service):
         disk, memory = self._rooms.get("disk", AMPLE_BYTES), self._rooms.get("memory", AMPLE_BYTES)
         return ("disk", disk) if disk < memory else ("memory", memory)
 
-    def fits(self, size: int, with_room: bool) -> bool:
-        """Return whether memory can hold a state of `size` bytes in place of the present one."""
+    def fits(self, size: int, with_room: bool, overhead: int = 0) -> bool:
+        """Return whether a state of `size` bytes, with its `overhead`, can replace this one."""
         total = self._total - self.memory + size
+        overhead += self._total_overhead - self.overhead
         if "memory" not in self._rooms:  # it is not limited for this machine
             return True
         if self._is_exhausted:
             return False
         if with_room:
-            return total <= REJOINING * self._budget
-        return total <= max(self._budget, self._total) + self._batch_bytes()
+            return total <= self._plan.capacity(overhead, REJOINING)
+        return total <= max(self._plan.capacity(overhead), self._total) + self._batch_bytes()
 
     def _batch_bytes(self) -> int:
         """Return by how much the writes in flight may exceed the budget."""
@@ -184,7 +200,7 @@ class Capacity(Service):
 
     def free_memory(self) -> int:
         """Return by how many bytes the state and its history may still grow."""
-        return self._budget + self._history_bytes - self._total
+        return max(self._plan.state + self._plan.history, self._budget) - self._total
 
     def link_up(self, peer: str) -> None:
         if self._report != Report(1, {}, None):
@@ -267,17 +283,19 @@ class Capacity(Service):
             memory, self.used, self.quota = hook(machine, "footprint")(
                 server.committed.machine_state
             )
-        is_sliced = self._sliced is not None and memory is not None
-        if is_sliced and memory is not None:
-            memory += budget.overhead(machine, server.committed.machine_state)
-        self._budget, self._history_bytes = (
-            budget.sliced(limit, machine, self._has_log) if is_sliced else budget.forked(limit)
-        )
+        if is_sliced := self._sliced is not None and memory is not None and self._may_slice():
+            self._plan = memory_plan.sliced(limit, machine, self._has_log)
+            self.overhead = memory_plan.overhead(machine, server.committed.machine_state)
+        else:
+            self._plan, self.overhead = memory_plan.forked(limit), 0
         if isinstance(machine, Redis) and server.upgrades.used < QUOTAS:
             self._check_restored()
         if memory is not None or is_poll:
-            self.memory = self._estimated() if memory is None else memory
-        self._total = self._all_memory()
+            self.memory = self._estimated() if memory is None else memory + self.overhead
+        groups = self._groups()
+        self._total = sum([each.memory for each in groups])
+        self._total_overhead = sum([each.overhead for each in groups])
+        self._budget = self._plan.capacity(self._total_overhead)
         if self._sliced is not None:
             self._sliced.limit_log(self._log_bytes() if is_sliced else 0)
         if getattr(hook(machine, "may_grow"), "__func__", None) is Machine.may_grow:
@@ -295,7 +313,8 @@ class Capacity(Service):
         server = self.server
         if "log_bytes_max" in server.config.parameters:
             return 0
-        room = budget.log_bytes(self.memory_limit, self._total + self._history_bytes, self._has_log)
+        held = self._total + self._plan.history
+        room = memory_plan.log_bytes(self.memory_limit, held, self._has_log)
         least: int = server.replica.params.log_bytes_max
         return max(room * self.memory // max(self._total, 1), least)
 
@@ -305,6 +324,19 @@ class Capacity(Service):
             self._has_seen_data = True
             if needs_version_4(self.server.committed.machine_state):
                 self.server.upgrades.use(QUOTAS)
+
+    def _on_save(self) -> None:
+        upgrades, state = self.server.upgrades, self.server.committed.machine_state
+        if upgrades.used < ANNOUNCED <= upgrades.level and isinstance(state, Keyspace):
+            self.server.spawn(self._check_collections(state))
+
+    async def _check_collections(self, state: Keyspace) -> None:
+        """Use feature level 3 if a large collection gives the snapshot of `state` that format."""
+        steps = has_large_collection(state)
+        while (found := advance(steps)) is None:
+            await asyncio.sleep(0)
+        if found:
+            self.server.upgrades.use(ANNOUNCED)
 
     def _estimated(self) -> int:
         """Return the size of a state whose machine does not know it."""
@@ -329,7 +361,7 @@ class Capacity(Service):
             cause = f"the store of {node} holds {_mb(self.used)}; its quota is {_mb(self.quota)}"
             cause += REFUSED if self.is_over_quota else ""
             yield Finding("quota", "warning", cause, "delete data, or raise the quota")
-        if self._total > NEARLY * self._budget:
+        if self._total > self._plan.capacity(self._total_overhead, NEARLY):
             cause = (
                 f"the memory of {node} is {'full' if self.lacks_memory else 'nearly full'}: it "
                 f"holds {_mb(self._total)} of data, and its {_mb(limit)} ({source}) suffice "
@@ -346,10 +378,13 @@ class Capacity(Service):
 def _sliced_replica(server: Core) -> Snapshots[Any] | None:
     """Return the replica if its machine is built in, and it saves a large state only rarely.
 
-    A replica that saves all the time is better off with a child process, on another core.
+    A replica that saves all the time is better off with a child process, on another core. A
+    machine that may hold objects forks from the start, so that the first object costs it no room.
     """
     replica, machine = server.replica, server.upgrades.machine.inner
     if server.shards is not None or not isinstance(replica, Snapshots):
+        return None
+    if isinstance(machine, HoldsObjects) and machine._may_hold_objects():
         return None
     is_built_in = type(machine).__module__.startswith("concur.") and machine._streams()
     saves_rarely = replica.postpones_snapshots_ and server.protocol.tags.durable

@@ -14,6 +14,7 @@ import os
 import tempfile
 import weakref
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any
 
@@ -67,11 +68,13 @@ class EvictionFile:
 
 
 async def make_room(
-    store: Store, replica: Snapshots[Any], is_crowded: Callable[[int], bool]
-) -> None:
+    store: Store, replica: Snapshots[Any], is_crowded: Callable[[int], bool],
+    cap_clients: Callable[[], AbstractContextManager[None]],
+) -> None:  # fmt: skip
     """Hold up each snapshot that `replica` fetches until there is room for it.
 
-    `is_crowded` returns whether a snapshot of that many bytes may not fit beside the log.
+    `is_crowded` returns whether a snapshot of that many bytes may not fit beside the log. If so,
+    it is fetched within `cap_clients`, which limits the clients' buffers.
     """
     while True:
         replica.limit_fetch(EARLY_BYTES if is_crowded(SNAPSHOT_BYTES_MAX) else SNAPSHOT_BYTES_MAX)
@@ -86,10 +89,11 @@ async def make_room(
             except OSError as error:
                 _log.warning("%s: the log stays in memory beside a snapshot: %s", store.disk, error)
         replica.limit_fetch(SNAPSHOT_BYTES_MAX)
-        while replica.incoming is not None:
-            await asyncio.sleep(POLL_S)
-            if is_short:
-                allocators.trim()  # the log, each decoded chunk, and at last the old state
+        with cap_clients() if is_short else nullcontext():
+            while replica.incoming is not None:
+                await asyncio.sleep(POLL_S)
+                if is_short:
+                    allocators.trim()  # the log, each decoded chunk, and at last the old state
 
 
 async def evict_logs(store: Store, replica: Node[Any]) -> None:

@@ -37,30 +37,44 @@ KEY_OVERHEAD_BYTES = 100
 """What a key of a coordination store takes beyond its `footprint`, in a fragmented heap."""
 
 
-class Budget(NamedTuple):
-    """The most memory for the state, and what is set aside for the least history of a store."""
+class MemoryPlan(NamedTuple):
+    """How large a state may be. It fits if it is within either `state` or `footprint`."""
 
     state: int
+    """The most for the state's footprint and its `overhead` together."""
+    footprint: int
+    """The most for the footprint alone. Nodes that fork, and earlier releases, admit this much."""
     history: int = 0
+    """What is set aside, in addition to `state`, for the least history of a store."""
+
+    def capacity(self, overhead: int, share: float = 1.0) -> int:
+        """Return the size at which a state, including its `overhead`, fills `share` of the plan."""
+        return max(int(share * self.state), int(share * self.footprint) + overhead)
 
 
-def forked(limit: int) -> Budget:
-    """Return the budget of a node with `limit` bytes that saves snapshots in a child process."""
+def forked(limit: int) -> MemoryPlan:
+    """Return the plan of a node with `limit` bytes that saves snapshots in a child process."""
     left = limit - BASE_BYTES - min(FORKED_LOG_BYTES, limit // 3)
-    return Budget(max(left, limit // 8) // FORKED_COPIES)
+    state = max(left, limit // 8) // FORKED_COPIES
+    return MemoryPlan(state, state)
 
 
-def sliced(limit: int, machine: Machine[Any, Any], can_evict: bool) -> Budget:
-    """Return the budget of a node that saves snapshots in slices."""
+def sliced(limit: int, machine: Machine[Any, Any], can_evict: bool) -> MemoryPlan:
+    """Return the plan of a node that saves snapshots in slices."""
     least = forked(limit).state
     state = max(usable(limit) // (2 if can_evict else 3), least)
     history = min(HISTORY_BYTES, state - least) if isinstance(machine, KeepsStore) else 0
-    return Budget(state - history, history)
+    return MemoryPlan(state - history, least, history)
+
+
+def spare_bytes(limit: int) -> int:
+    """Return the memory that is left for the clients' buffers beside two copies of a full state."""
+    return limit // SPARE_SHARE
 
 
 def usable(limit: int) -> int:
     """Return the memory for all copies of the state, and for the log."""
-    return limit - BASE_BYTES - SLICES_BYTES - limit // SPARE_SHARE
+    return limit - BASE_BYTES - SLICES_BYTES - spare_bytes(limit)
 
 
 def log_bytes(limit: int, state_bytes: int, can_evict: bool) -> int:
