@@ -145,7 +145,7 @@ class NodeSlot:
         self.waiting: dict[int, Callable[[Outcome], None]] = {}
         self.last_op = 0
         self.leader = ""  # as of the end of the last turn
-        self.declares_leader = isinstance(node, Batching)
+        self.declares_leader = type(node).replica_status is Batching.replica_status
         self.thrifty: ThriftySender | None = None
         self._jitter = Stream(seed, "jitter", self.id)
         self._choices = Stream(seed, "choose", self.id)
