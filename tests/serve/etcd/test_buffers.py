@@ -1,10 +1,15 @@
 """Large requests and responses take turns in the memory budget, and a small client goes on."""
 
 import asyncio
+import sys
 from base64 import b64encode
+from copy import copy
+from unittest.mock import Mock
 
 import pytest
 
+from concur.machines.coordination import Range
+from concur.serve.etcd.ranges import serve_range
 from concur.serve.etcd.schema import pb
 from concur.serve.net.budget import Budget
 from tests.polling import async_until
@@ -142,6 +147,23 @@ def test_a_client_that_reads_no_large_response_does_not_hold_up_the_next(tmp_pat
             await async_until(lambda: budget.overdraft.loan)
             assert len((await client.call("Range", key=b"k", range_end=b"l")).kvs) == 12
             await async_until(lambda: stuck.closed)
+
+    run(main())
+
+
+def test_a_waiting_list_keeps_no_history_alive(tmp_path):
+    async def main():
+        async with served(tmp_path) as nodes:
+            client, gateway = await nodes.grpc(), nodes.gateway()
+            for value in (b"old" * 1000, b"new"):
+                await client.put(b"k", value)
+            state = gateway.replica.state()
+            call = Mock(open=True)
+            past = state.history
+            holders = sys.getrefcount(past)
+            job = serve_range(gateway, call, Range(b"k"), copy(state))
+            assert sys.getrefcount(past) == holders
+            job.close()
 
     run(main())
 

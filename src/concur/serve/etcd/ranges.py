@@ -4,10 +4,12 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from msgspec.structs import replace
+
 from concur._internal.steps import sized_batches
 from concur.machines import Refused
 from concur.machines.coordination import Range, State
-from concur.machines.coordination.history import weight
+from concur.machines.coordination.history import History, compact, weight
 from concur.machines.coordination.operations import scan
 from concur.serve.etcd import errors
 from concur.serve.etcd.calls import Call
@@ -34,7 +36,7 @@ def in_parts(values: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[
 
 def serve_range(gateway: "Gateway", call: Call, command: Range, state: State) -> Iterator[None]:
     """Answer `call` with the result of `command` on `state`, in steps."""
-    response = pb.RangeResponse()
+    response, state = pb.RangeResponse(), _without_history_before(state, command.revision)
 
     def parts() -> Iterator[Any]:
         left = command.limit if command.limit > 0 else None
@@ -57,6 +59,15 @@ def serve_range(gateway: "Gateway", call: Call, command: Range, state: State) ->
             yield None
 
     return serve_parts(gateway, call, response, state.revision, "kvs", parts)
+
+
+def _without_history_before(state: State, revision: int) -> State:
+    """Keep only what a read at `revision` needs, so that a waiting list pins no older history."""
+    if revision <= 0:
+        return replace(state, history=History())
+    if state.history.compacted <= revision <= state.revision:
+        return replace(state, history=compact(state.history, revision, state.limits))
+    return state
 
 
 def serve_parts(
