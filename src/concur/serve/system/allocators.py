@@ -15,7 +15,7 @@ _FREE_LINES = re.compile(rb"(?:in available blocks|unused pools \* \d+ bytes) *=
 _MALLINFO = "arena ordblks smblks hblks hblkhd usmblks fsmblks uordblks fordblks keepcost"
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 
-MAPPED_BYTES, KEPT_BYTES = 512 << 10, 8 << 20
+MAPPED_BYTES, KEPT_BYTES = 128 << 10, 8 << 20
 """The least size of a block that is mapped on its own, and the free end that the heap keeps."""
 SMALL_LIMIT_BYTES = 2 << 30
 """The memory limit up to which fragmentation matters more than the page faults of mapping."""
@@ -49,7 +49,7 @@ def map_large_blocks(memory_limit: int) -> None:
     """
     if memory_limit <= SMALL_LIMIT_BYTES and (mallopt := _function("mallopt", ctypes.c_int)):
         mallopt(_M_MMAP_THRESHOLD, MAPPED_BYTES)
-        mallopt(_M_TRIM_THRESHOLD, KEPT_BYTES)  # it no longer adapts, and the default is 128 KiB
+        mallopt(_M_TRIM_THRESHOLD, KEPT_BYTES)  # it no longer adapts, and the default is tiny
 
 
 def _total(numbers: list[bytes]) -> int:

@@ -6,6 +6,7 @@ import gc
 import logging
 import os
 import sys
+import threading
 from collections.abc import Callable
 from contextlib import closing
 from typing import Any
@@ -23,7 +24,7 @@ from concur.serve.ops import profiler
 from concur.serve.server import Server
 from concur.serve.storage.disk import Displaced, SyncFailed
 from concur.serve.storage.reserve import FULL
-from concur.serve.system.allocators import map_large_blocks
+from concur.serve.system.allocators import SMALL_LIMIT_BYTES, map_large_blocks
 from concur.serve.system.environment import env
 from concur.serve.system.fd_limits import raise_files_max
 from concur.serve.system.gc_tuning import collect_periodically
@@ -31,6 +32,9 @@ from concur.serve.system.notify import Notifier
 from concur.serve.system.shutdown_guard import STOP_SIGNALS, ShutdownGuard
 
 log = get_logger("concur.serve")
+
+STACK_BYTES = 2 << 20
+"""A resource limit counts the whole stack of each thread, which by default has 8 MiB."""
 
 EXIT_FAILED = 1
 """The exit status after a fatal error, such as a failed sync or an exception in a step."""
@@ -53,7 +57,7 @@ def run(
     """
     log_to_stderr(config.node, logging.DEBUG if verbose else logging.INFO)
     raise_files_max()
-    map_large_blocks(env.memory_limit()[0])
+    _fit_to_memory(*env.memory_limit())
     notifier = Notifier.from_environment()
     server = _make_server(replace(config, init=initialise and group is None), accept_rollback)
 
@@ -76,6 +80,12 @@ def run(
         server.make_store(group)
     with closing(ShutdownGuard(lambda: _exit_blocked(server))) as guard:
         return run_loop(lambda: main(guard))
+
+
+def _fit_to_memory(limit: int, source: str) -> None:
+    map_large_blocks(limit)
+    if source.startswith("RLIMIT_") and limit <= SMALL_LIMIT_BYTES:
+        threading.stack_size(STACK_BYTES)
 
 
 def _make_server(config: NodeConfig, accept_rollback: bool, paused: Copy | None = None) -> Server:
