@@ -5,7 +5,7 @@ here (setup.py). Like a `.pyc`, a build is used only if it matches the current s
 edit, without a compiler, or with CONCUR_PURE=1 (for a debugger), the Python sources run and produce
 the same traces.
 
-Only the event queue and the field slots have a separate `.pyx`, for what Python cannot express.
+Only the event queue, the field slots and the spans have a `.pyx`, for what Python cannot express.
 Protocols are never compiled.
 """
 

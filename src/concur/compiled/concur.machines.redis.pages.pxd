@@ -1,6 +1,7 @@
 cimport cython
 
-from concur.machines.redis.tree cimport Tree, part
+from concur._internal.spans cimport compare, part, replaced
+from concur.machines.redis.tree cimport Tree
 
 cdef Py_ssize_t _HEAD, _EXPIRES, _LOOSE, _LENGTH
 

@@ -1,13 +1,17 @@
 cimport cython
 
+from concur._internal.spans cimport compare, part, replaced
+
 cdef unsigned char _BIN_8
 cdef Py_ssize_t _STRIDE
 cdef object _encode
+cdef list _NOTHING
 
 @cython.final
 @cython.no_gc
 cdef class Tree:
-    cdef readonly tuple children, firsts, large
+    cdef readonly list children, firsts
+    cdef readonly tuple large
     cdef readonly bytes data, first
     cdef readonly Py_ssize_t size, volume
 
@@ -19,10 +23,12 @@ cdef class Tree:
     cdef _collect(self, Py_ssize_t start, Py_ssize_t stop, list flat)
     @cython.locals(child=Tree, base=Py_ssize_t, total=Py_ssize_t)
     cpdef Py_ssize_t weight(self, Py_ssize_t start, Py_ssize_t stop) except -1
+    cpdef Tree splice(self, Py_ssize_t start, Py_ssize_t stop, flat=*)
     @cython.locals(child=Tree, at=Py_ssize_t, base=Py_ssize_t, size=Py_ssize_t, data=bytes)
     cdef list _splice(self, Py_ssize_t start, Py_ssize_t stop, flat)
     @cython.locals(old=Tree, new=Tree, node=Tree)
     cdef list _replaced(self, Py_ssize_t at, list nodes)
+    @cython.locals(low=Py_ssize_t, high=Py_ssize_t, middle=Py_ssize_t, first=bytes)
     cdef Py_ssize_t _child_for(self, bytes key) except -1
     @cython.locals(node=Tree, child=Tree, rank=Py_ssize_t, at=Py_ssize_t)
     cpdef rank(self, bytes key)
@@ -38,13 +44,12 @@ cdef class Tree:
     @cython.locals(data=bytes, at=Py_ssize_t, done=Py_ssize_t, size=Py_ssize_t)
     cdef list _update_data(self, list keys, changes)
 
-@cython.locals(chars=cython.p_const_char)
-cpdef bytes part(bytes data, Py_ssize_t begin, Py_ssize_t end)
 @cython.locals(array=bytes, count=Py_ssize_t)
 cdef bytes _packed(flat)
 cdef list _unpacked(bytes data, Py_ssize_t size)
 cdef Py_ssize_t _end(bytes data, Py_ssize_t at) except -1
 cdef bytes _string(bytes data, Py_ssize_t at)
+cdef int _compare(bytes data, Py_ssize_t at, bytes key) except -2
 cdef Py_ssize_t _skip(bytes data, Py_ssize_t at, Py_ssize_t count) except -1
 @cython.locals(total=Py_ssize_t)
 cdef Py_ssize_t _length(flat) except -1

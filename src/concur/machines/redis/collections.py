@@ -13,7 +13,6 @@ from concur.machines.redis.commands import ELEMENTS_MAX, REPLY_LENGTH_MAX
 from concur.machines.redis.globs import glob
 from concur.machines.redis.keyspace import Keyspace, value_at
 from concur.machines.redis.limits import TOO_COSTLY, TOO_LONG, allowed, limited
-from concur.machines.redis.pages import Expiring
 from concur.machines.redis.tree import Tree
 from concur.machines.redis.unlimited import use_exemption
 from concur.machines.redis.values import CHECKSUM_BYTES, Collection
@@ -81,13 +80,6 @@ def length_at(state: Keyspace, key: bytes) -> int:
     """Return the number of elements at `key`: 0 if it is absent, and 1 for a string."""
     value = value_at(state, key)
     return len(value.items) if type(value) is Collection else value is not None
-
-
-def longest(state: Keyspace, keys: Iterable[bytes]) -> int:
-    """Return an upper bound on `length_at` for all `keys`, much sooner than by calling it."""
-    stored = state.values.loose.get_all(keys)  # a collection is always loose
-    values = [each.value if type(each) is Expiring else each for each in stored]
-    return max([each.items.size for each in values if type(each) is Collection], default=1)
 
 
 def sorted_matches(names: list[bytes], match: bytes, advice: str = "") -> Steps[list[bytes]]:

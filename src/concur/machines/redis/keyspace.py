@@ -343,6 +343,16 @@ def store(state: Keyspace, key: bytes, value: Collection) -> Keyspace:
     return rebind(state, key, value) if count or value.kind == "stream" else unbind(state, key)
 
 
+def longest(state: Keyspace, keys: list[bytes]) -> int:
+    """Return the length of the longest collection at `keys`, even if expired, and at least 1."""
+    most = 1
+    for stored in state.values.loose.get_all(keys):  # a collection is always loose
+        value = stored.value if type(stored) is Expiring else stored
+        if type(value) is Collection:
+            most = max(most, len(value.items))
+    return most
+
+
 def cleared(space: Keyspace) -> Keyspace:
     """Return a keyspace without keys. The other databases keep theirs."""
     return replace(space, values=KeyTable(), by_expiry=Map(), expiring=0)
@@ -488,7 +498,8 @@ def _keys_of(space: Keyspace, number: int, numbers: Iterable[int]) -> list[bytes
 
 def expiry_bucket(at_ms: int, page: int) -> int:
     """Return the number of the bucket for a key in `page` that expires at `at_ms`."""
-    return (at_ms >> EXPIRY_SHIFT) * EXPIRY_SHARDS + page * EXPIRY_SHARDS // PAGES
+    shift, shards, pages = EXPIRY_SHIFT, EXPIRY_SHARDS, PAGES  # the .pxd makes these C integers
+    return (at_ms >> shift) * shards + page * shards // pages
 
 
 # --- scans ----------------------------------------------------------------------------------------

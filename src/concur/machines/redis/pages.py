@@ -18,7 +18,8 @@ from typing import Any
 
 import msgspec
 
-from concur.machines.redis.tree import Tree, part
+from concur._internal.spans import compare, part, replaced
+from concur.machines.redis.tree import Tree
 from concur.machines.redis.values import Value
 
 LOOSE: Any = object()
@@ -85,14 +86,13 @@ def _value(page: bytes, at: int) -> Any:
 def _seek(page: bytes, key: bytes) -> int:
     """Return the offset of the first record whose key is at least `key`, or else the length."""
     at = 0
-    # In Cython 3.3, an empty string can be less than another.
-    while key and at < len(page) and _key(page, at) < key:
+    while at < len(page) and compare(page, at + _HEAD, _key_end(page, at), key) < 0:
         at = _end(page, at)
     return at
 
 
 def _holds(page: bytes, at: int, key: bytes) -> bool:
-    return at < len(page) and _key(page, at) == key
+    return at < len(page) and compare(page, at + _HEAD, _key_end(page, at), key) == 0
 
 
 def find(page: bytes, key: bytes) -> Any:
@@ -105,9 +105,8 @@ def with_value(page: bytes, key: bytes, value: Any) -> bytes:
     """Return the page with `key` set to `value`, or removed if that is None."""
     at = _seek(page, key)
     end = _end(page, at) if _holds(page, at, key) else at
-    before, after = part(page, 0, at), part(page, end, len(page))
     if value is None:
-        return before + after
+        return replaced(page, at, end, b"")
     if value is LOOSE:
         value, flags = b"", _LOOSE
     elif type(value) is Expiring:
@@ -116,7 +115,7 @@ def with_value(page: bytes, key: bytes, value: Any) -> bytes:
     else:
         flags = len(value)
     head = _pack_head(len(key) >> 16, len(key) & 0xFFFF, flags)
-    return b"".join((before, head, key, value, after))
+    return replaced(page, at, end, b"".join((head, key, value)))
 
 
 def keys_of(page: bytes) -> list[bytes]:
@@ -164,13 +163,13 @@ def unpack_numbers(data: bytes) -> tuple[int, ...]:
 def with_number(data: bytes, number: int) -> bytes:
     """Return a list with one more occurrence of `number`."""
     at = _seek_number(data, number)
-    return b"".join((part(data, 0, at), _pack_number(number), part(data, at, len(data))))
+    return replaced(data, at, at, _pack_number(number))
 
 
 def without_number(data: bytes, number: int) -> bytes:
     """Return a list with one less occurrence of `number`, which it must have."""
     at = _seek_number(data, number)
-    return part(data, 0, at) + part(data, at + 2, len(data))
+    return replaced(data, at, at + 2, b"")
 
 
 def _seek_number(data: bytes, number: int) -> int:

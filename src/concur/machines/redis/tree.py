@@ -10,12 +10,14 @@ Pairs are passed as *flat* lists, in which keys and values alternate.
 """
 
 import struct
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Any
 
 import msgspec
+
+from concur._internal.spans import compare, part, replaced
 
 WIDTH_MAX = 64
 """Maximum number of pairs in a leaf, and of children of any other node."""
@@ -26,6 +28,7 @@ unencoded, in a leaf of its own.
 
 _BIN_8 = 0xC4  # precedes a one-byte length; the other strings of a leaf have a two-byte length
 _STRIDE = 6
+_NOTHING: list[Any] = []
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[bytes]).decode
@@ -35,14 +38,15 @@ class Tree:
     """A node with `size` pairs, the first of which has the key `first`. `Tree()` is empty.
 
     A leaf has `data`, or else one `large` pair. Any other node has `children` and their `firsts`.
-    `volume` is the bytes that the pairs take, which does not depend on the shape.
+    `volume` is the bytes that the pairs take, which does not depend on the shape. The lists are
+    shared and never changed; unlike a tuple, a list with one other item takes only one copy.
     """
 
     __slots__ = ("children", "data", "first", "firsts", "large", "size", "volume")
 
     def __init__(self) -> None:
-        self.children: tuple[Tree, ...] = ()
-        self.firsts: tuple[bytes, ...] = ()
+        self.children: list[Tree] = _NOTHING
+        self.firsts: list[bytes] = _NOTHING
         self.large: tuple[bytes, ...] = ()
         self.data = self.first = b""
         self.size = self.volume = 0
@@ -157,8 +161,7 @@ class Tree:
             data, size = self.data, self.size - (stop - start) + len(flat) // 2
             low = _skip(data, 0, start)
             high = _skip(data, low, stop - start)
-            parts = part(data, 0, low), _packed(flat), part(data, high, len(data))
-            return _leaves_of(b"".join(parts), size)
+            return _leaves_of(replaced(data, low, high, _packed(flat)), size)
         at = base = 0
         child = children[0]
         while base + child.size <= start and at + 1 < len(children):
@@ -184,9 +187,10 @@ class Tree:
             return _parents(children)
         old, new, node = children[at], nodes[0], Tree()
         children[at] = new
-        node.children, node.firsts = tuple(children), self.firsts
+        node.children, node.firsts = children, self.firsts
         if new.first != old.first:
-            node.firsts = (*self.firsts[:at], new.first, *self.firsts[at + 1 :])
+            node.firsts = list(self.firsts)
+            node.firsts[at] = new.first
         node.first = node.firsts[0]
         node.size = self.size + new.size - old.size
         node.volume = self.volume + new.volume - old.volume
@@ -196,7 +200,15 @@ class Tree:
 
     def _child_for(self, key: bytes) -> int:
         """Return the index of the child in which `key` belongs."""
-        return bisect_right(self.firsts, key, 1) - 1
+        low, high = 0, len(self.firsts) - 1
+        while low < high:  # compiled, this is quicker than `bisect`
+            middle = (low + high + 1) // 2
+            first = self.firsts[middle]
+            if compare(first, 0, len(first), key) > 0:
+                high = middle - 1
+            else:
+                low = middle
+        return low
 
     def rank(self, key: bytes) -> int:
         """Return the number of keys below `key`."""
@@ -222,7 +234,7 @@ class Tree:
             return node.large[1] if node.first == key else None
         data = node.data
         at = _seek(data, 0, key)
-        if at < len(data) and _string(data, at) == key:
+        if at < len(data) and _compare(data, at, key) == 0:
             return _string(data, _end(data, at))
         return None
 
@@ -239,11 +251,10 @@ class Tree:
             return self._update([key], {key: value})
         data, size = self.data, self.size
         at = end = _seek(data, 0, key)
-        if at < len(data) and _string(data, at) == key:
+        if at < len(data) and _compare(data, at, key) == 0:
             end, size = _skip(data, at, 1), size - 1
         pair = b"" if value is None else _packed((key, value))
-        data = b"".join((part(data, 0, at), pair, part(data, end, len(data))))
-        return _leaves_of(data, size if value is None else size + 1)
+        return _leaves_of(replaced(data, at, end, pair), size if value is None else size + 1)
 
     def update(self, changes: Mapping[bytes, bytes | None]) -> "Tree":
         """Return the tree with each key of `changes` set to its value, or removed if it is None."""
@@ -277,7 +288,7 @@ class Tree:
         for key in keys:
             at = _seek(data, done, key)
             parts.append(part(data, done, at))
-            if at < len(data) and _string(data, at) == key:
+            if at < len(data) and _compare(data, at, key) == 0:
                 at, size = _skip(data, at, 1), size - 1
             if (value := changes[key]) is not None:
                 parts.append(_packed((key, value)))
@@ -302,14 +313,6 @@ def _from_flat(flat: Sequence[bytes]) -> Tree:
 # --- the data of a leaf ---------------------------------------------------------------------------
 
 
-def part(data: bytes, begin: int, end: int) -> bytes:
-    """Return `data[begin:end]`, which must lie within it. Compiled, this needs no slice object."""
-    if not 0 <= begin <= end <= len(data):
-        raise IndexError("the data is truncated")
-    chars = data
-    return chars[begin:end]
-
-
 def _packed(flat: Sequence[bytes]) -> bytes:
     """Return the data for `flat`: its MessagePack array without the header."""
     count, array = len(flat), _encode(flat)
@@ -331,6 +334,10 @@ def _string(data: bytes, at: int) -> bytes:
     return part(data, at + (2 if data[at] == _BIN_8 else 3), _end(data, at))
 
 
+def _compare(data: bytes, at: int, key: bytes) -> int:
+    return compare(data, at + (2 if data[at] == _BIN_8 else 3), _end(data, at), key)
+
+
 def _skip(data: bytes, at: int, count: int) -> int:
     """Return the offset behind the `count` pairs that begin at `at`, or else the end."""
     while count > 0 and at < len(data):
@@ -344,12 +351,10 @@ def _seek(data: bytes, at: int, key: bytes) -> int:
 
     Skipping a pair is much quicker than comparing its key, so it first goes in strides.
     """
-    if not key:  # in Cython 3.3, an empty string can be less than another
-        return at
     ahead = _skip(data, at, _STRIDE)
-    while ahead < len(data) and _string(data, ahead) < key:
+    while ahead < len(data) and _compare(data, ahead, key) < 0:
         at, ahead = ahead, _skip(data, ahead, _STRIDE)
-    while at < ahead and _string(data, at) < key:
+    while at < ahead and _compare(data, at, key) < 0:
         at = _end(data, _end(data, at))
     return at
 
@@ -402,8 +407,7 @@ def _parents(nodes: list[Tree]) -> list[Tree]:
         parent.size += child.size
         parent.volume += child.volume
         firsts.append(child.first)
-    parent.children, parent.first = tuple(nodes), firsts[0]
-    parent.firsts = tuple(firsts)
+    parent.children, parent.firsts, parent.first = nodes, firsts, firsts[0]
     return [parent]
 
 

@@ -9,8 +9,8 @@ from typing import Any
 
 from concur.features import ANNOUNCED
 from concur.machines.redis import commands as m
-from concur.machines.redis.collections import length_at, longest
-from concur.machines.redis.keyspace import Keyspace, database
+from concur.machines.redis.collections import length_at
+from concur.machines.redis.keyspace import Keyspace, database, longest
 from concur.machines.redis.transactions import NESTING, members_of
 from concur.serve.pipeline.gate import Gate
 
