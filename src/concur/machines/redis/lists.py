@@ -38,14 +38,14 @@ def _range(state: Keyspace, c: cmd.ListRange) -> Steps[Applied]:
 
 def _push(state: Keyspace, c: cmd.ListPush | cmd.ListPushExisting) -> Applied:
     held = load(state, c.key, "list")
-    length = len(held.items)
-    if type(c) is cmd.ListPushExisting and not length:
+    length, added = held.items.size, len(c.items)
+    if not length and type(c) is cmd.ListPushExisting:
         return state, 0
     if c.left:
-        held = _spliced(held, 0, 0, c.items[::-1], -len(c.items))
+        held = _spliced(held, 0, 0, c.items[::-1] if added > 1 else c.items, -added)
     else:
         held = _spliced(held, length, length, c.items)
-    return store(state, c.key, held), len(held.items)
+    return store(state, c.key, held), length + added
 
 
 def pop(state: Keyspace, c: cmd.ListPop) -> Applied:

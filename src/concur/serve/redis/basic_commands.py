@@ -42,7 +42,8 @@ def _set(args: list[bytes], clock: Clock) -> Translation:
     if len(args) == 3:
         return m.Set(args[1], args[2]), r.DONE
     if len(args) == 5 and (expiry := _EXPIRY_WORDS.get(args[3])):  # what caches send
-        return m.SetWith(args[1], args[2], "", *_expiry(expiry, args[4], args, clock)), r.OK_OR_NIL
+        at_ms, ttl_ms = _expiry(expiry, args[4], args, clock)
+        return m.SetWith(args[1], args[2], "", at_ms, ttl_ms), r.OK_OR_NIL
     only, expiry, digits, get = "", "", None, False
     for word in (words := iter(args[3:])):  # locks send this often: no `each_option`
         option = word.lower().decode("latin-1")

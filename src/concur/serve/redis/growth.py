@@ -45,6 +45,9 @@ def needs_lift(gate: Gate, state: Keyspace, commands: tuple[Any, ...], near: int
 
 def _stay_short(state: Keyspace, commands: tuple[Any, ...], near: int) -> bool:
     """Return whether even the longest collection that `commands` grow has room for all they add."""
-    growing = [c for c in commands if type(c) in _GROWING]
-    added = sum([len(getattr(c, "items", "1")) for c in growing])
-    return longest(state, [c.key for c in growing]) + added <= near
+    keys, added = [], 0
+    for c in commands:
+        if type(c) in _GROWING:
+            keys.append(c.key)
+            added += len(getattr(c, "items", "1"))
+    return longest(state, keys) + added <= near

@@ -72,6 +72,16 @@ def _same(render: Callable[[Any], bytes]) -> Shape:
     return reply, reply
 
 
+def _tabulated(shape: Shape, *values: Any) -> Shape:
+    """Return `shape` with the replies to `values`, its most common results, rendered ahead."""
+
+    def tabulate(render: Reply) -> Reply:
+        known = {result: render(result) for result in map(msgspec.msgpack.encode, values)}
+        return lambda result: (len(result) == 1 and known.get(result)) or render(result)
+
+    return tabulate(shape[0]), tabulate(shape[1])
+
+
 def _bulk(value: bytes | None, nil: bytes) -> bytes:
     return nil if value is None else b"$%d\r\n%b\r\n" % (len(value), value)
 
@@ -81,11 +91,11 @@ def _done(result: bytes) -> bytes:
 
 
 DONE: Shape = (_done, _done)
-INTEGER = _same(integer)
+INTEGER = _tabulated(_same(integer), *range(128))
 FLAG = _same(lambda value: b":1\r\n" if value else b":0\r\n")
 BULK = _shape(_bulk)
 BULKS = _shape(lambda values, nil: array([_bulk(value, nil) for value in values]))
-OK_OR_NIL = _shape(lambda done, nil: OK if done else nil)
+OK_OR_NIL = _tabulated(_shape(lambda done, nil: OK if done else nil), True)
 ALWAYS_OK = _same(lambda value: OK)
 KIND = _same(simple)
 FIRST = _shape(lambda values, nil: _bulk(values[0] if values else None, nil))
