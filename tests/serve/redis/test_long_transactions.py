@@ -89,4 +89,7 @@ def test_a_long_transaction_is_parsed_in_slices_though_its_client_reads_nothing(
     client.send(request("MULTI") + request("INCR", "n") * 70_000)
     assert client.received().count(b"\n") == 1024
     rig.run()
+    assert client.wire.reading  # so the client can send the rest
+    client.wire.read_all()
+    rig.run()
     assert client.received() == b"+QUEUED\r\n" * (70_001 - 1024)
