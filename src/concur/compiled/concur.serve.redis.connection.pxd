@@ -17,8 +17,10 @@ cdef class RespConnection:
     cdef public Py_ssize_t bytes_taken, wants_room, _reading_reviews
     cdef public bint awaits_room, congested, half_closed, _has_unparsed
 
-    @cython.locals(lane=Lane, name=bytes)
+    @cython.locals(lane=Lane)
     cdef bint _handle_simple(self, list args) except -1
+    @cython.locals(name=bytes, count=Py_ssize_t)
+    cdef bint _enqueue_plain(self, list args) except -1
     cpdef _handle_request(self, list args)
     cdef _translate(self, entry, list args)
     cdef _enqueue(self, bytes body, reply, bint writes, bint timed, keys)

@@ -43,6 +43,7 @@ floating-point increments are absent because their exact arithmetic is slow.
 
 _encode = msgspec.msgpack.Encoder().encode
 _NONE = _encode(None)
+_Set, _InDatabase = cmd.Set, cmd.InDatabase
 
 
 def apply_run(
@@ -55,7 +56,7 @@ def apply_run(
     elements = size = 0
     for at in range(start, len(commands)):
         number, command = 0, commands[at]
-        if type(command) is cmd.InDatabase:
+        if type(command) is _InDatabase:
             try:
                 number, command = unwrap(machine, command)
             except (BadInput, RecursionError):
@@ -91,6 +92,9 @@ def _apply(
     """Return the encoded result, or None if the command may have left some of its writes."""
     writes = draft.writes
     try:
+        if type(command) is _Set:  # a call of its handler would take as long as the write
+            draft.bind(command.key, command.value, None)
+            return _NONE
         _, result = handler(draft, command)
         return _NONE if result is None else _encode(result)
     except Refused as error:

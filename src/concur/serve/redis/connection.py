@@ -232,29 +232,34 @@ class RespConnection:
         This fast path covers most requests. It is equivalent to `_handle_request` followed by
         `advance`, but skips the limits, none of which can be near.
         """
+        if self.failure is not None or self._gateway.is_holding or not self._enqueue_plain(args):
+            return False
+        lane = self._gateway.writes if len(args) == 3 else self._gateway.reads
+        self.waiting = True
+        lane.join(self)
+        return True
+
+    def _enqueue_plain(self, args: list[bytes]) -> bool:
+        """Queue `args` if it is a GET or SET that needs no check, and return whether it was."""
         if not self.may_write or self.transaction is not None or self.db or self.subscribed:
             return False
-        if self.failure is not None or self._gateway.is_holding or self.readonly:
-            return False
-        name = args[0]
-        if name == b"GET" and len(args) == 2:
-            body, shape, lane = _encode(Get(args[1])), BULK, self._gateway.reads
-        elif name == b"SET" and len(args) == 3:
-            body, shape, lane = _encode(Set(args[1], args[2])), DONE, self._gateway.writes
-            self.writes = True
+        name, count = args[0], len(args)
+        if count == 3 and name in (b"SET", b"set") and len(args[1]) <= KEY_LENGTH_MAX:
+            self._enqueue(_encode(Set(args[1], args[2])), DONE[self.protocol], True, False, 1)
+        elif count == 2 and name in (b"GET", b"get") and len(args[1]) <= KEY_LENGTH_MAX:
+            if self.readonly:
+                return False
+            self._enqueue(_encode(Get(args[1])), BULK[self.protocol], False, False, 1)
         else:
             return False
-        self.bodies.append(body)
-        self.keys.append(1)
-        self.replies.append(shape[self.protocol])
-        self.bytes, self.waiting = len(body), True
-        lane.join(self)
         return True
 
     def _handle_request(self, args: list[bytes]) -> bool:
         """Handle one request. Return True to pause parsing, for back-pressure or fairness."""
         if self.closing:
             return True
+        if self._enqueue_plain(args):
+            return self.stalled or (len(self.replies) > _FEW and self._must_pause())
         entry = TABLE.get(args[0]) or TABLE.get(args[0].upper())
         if entry is None and args[0].upper() in HTTP:
             self._gateway.log(f"closed client {self.id}: it sent HTTP, possibly from a web page")
