@@ -89,6 +89,7 @@ class Core(Backend, Protocol):
     """A running replica group, as the services beside its protocol see it."""
 
     machine: Machine[Any, Any]
+    ordinary: bool
     topology: Config
     shards: Shards | None
     addresses: dict[str, str]

@@ -72,7 +72,8 @@ class Syncer(Service):
             self._worker = env.worker(partial(self._resume_quietly, 0))
             self._store.finish_steps = partial(self._resume, FOREVER)
             self._store.journal.postpone = self._host.postponed.append
-            self._anticipation = Anticipation.of(self._slot.node)
+            # A program's own machine may notice that it runs a command that is never committed.
+            self._anticipation = Anticipation.of(self._slot.node) if self.server.ordinary else None
             self._write_behind()
 
     def stop(self) -> None:
