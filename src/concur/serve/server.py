@@ -178,7 +178,7 @@ class Server:
             self.subscribers, self.shortage,
         )  # fmt: skip
         if isinstance(self._batch.inner, KeepsStore) and self.shards is None:
-            self.services += (Retention(self, self._batch.inner, self.capacity.free_memory),)
+            self.services += (Retention(self, self._batch.inner, self.capacity.history_bytes),)
         self.users = None if config.users is None else Users()
         """Who may connect, or None if everyone may. All groups share the first one's."""
         self._reload = Reload(self, self.users)

@@ -15,6 +15,7 @@ from concur.machines import Redis
 from concur.machines.coordination import Coordination, Put
 from concur.machines.redis import Set, SetWith
 from concur.parts.transfer import TakeSnapshot
+from concur.protocols import EPaxos, MultiPaxos
 from concur.protocols.raft import Raft
 from concur.serve.client import AsyncClient
 from concur.serve.net.budget import BYTES_MIN, Budget, process_budget
@@ -128,6 +129,18 @@ def test_a_cluster_below_level_3_forks_with_the_smaller_plan(tmp_path):
                 server.upgrades.machine.feature_level = level
                 node.measure()
                 assert server.store.uses_slices() == (node.free_memory() > forked) == slices
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("protocol", [Raft(), MultiPaxos(), EPaxos()], ids=str)
+def test_a_small_node_keeps_as_much_history_as_one_that_forks(tmp_path, monkeypatch, protocol):
+    async def scenario():
+        async with nodes(tmp_path, protocol, replicas=3, machine="coordination") as cluster:
+            node = cluster.servers["r1"].capacity
+            monkeypatch.setattr(node, "_limit", (256 << 20, "a test"))
+            node.measure()
+            assert node.history_bytes() >= memory_plan.forked(256 << 20).footprint - node.memory
 
     play(scenario)
 

@@ -34,10 +34,6 @@ SAMPLES = 60
 EARLY = 8
 """The limits are raised when the history reaches this fraction of them, ahead of any burst."""
 EVENT_MEMORY_BYTES = 300
-TRAFFIC_COPIES, TRAFFIC_BYTES_MAX = 2, 128 << 20
-"""The history leaves room for copies of the clients' buffers, in the log, journal and sessions.
-Beyond that size, the node's other reserves cover them.
-"""
 SAMPLED_CHUNKS = 16
 WARN_S = 60.0
 """How long a warning outlasts its cause, unless the limits change."""
@@ -69,7 +65,7 @@ class Retention(Service):
     server: Monitored
 
     def __init__(self, server: Monitored, machine: KeepsStore, free: Callable[[], int]) -> None:
-        """`free` returns the bytes of the node's memory budget that keys and values leave."""
+        """`free` returns the bytes of the node's memory that the history may take."""
         super().__init__(server)
         self._machine, self._free = machine, free
         self._samples: deque[Sample] = deque()
@@ -135,13 +131,10 @@ class Retention(Service):
         """Return the revision from which on the history fits in memory, or 0 if all of it does."""
         revisions, size = past.extent
         memory = size // 2 + EVENT_MEMORY_BYTES * _count_events(past)  # a value is in two events
-        if memory <= (free := max(self._free() - self._traffic_bytes(), 0)):
+        if memory <= (free := self._free()):
             return 0
         share = 0.9 * free / memory
         return history.first_within(past, int(share * revisions), int(share * size))
-
-    def _traffic_bytes(self) -> int:
-        return min(TRAFFIC_COPIES * self.server.budget.limit, TRAFFIC_BYTES_MAX)
 
     def _propose(self, command: Compact | Retain) -> None:
         async def propose() -> None:

@@ -36,6 +36,7 @@ from concur.serve.storage import eviction, memory_plan
 from concur.serve.system.environment import env
 
 POLL_S, POLLS_PER_LIMIT = 0.25, 20
+TRAFFIC_COPIES, TRAFFIC_BYTES_MAX = 2, 128 << 20
 STEP_BYTES = 256 << 10
 """The least growth of the journal after which a node measures ahead of its next poll."""
 AMPLE_BYTES = 128 << 20
@@ -201,6 +202,16 @@ class Capacity(Service):
     def free_memory(self) -> int:
         """Return by how many bytes the state and its history may still grow."""
         return max(self._plan.state + self._plan.history, self._budget) - self._total
+
+    def history_bytes(self) -> int:
+        """Return the memory that a store's history may take.
+
+        It leaves room for copies of the clients' buffers, in the log, journal and sessions. But it
+        gets no less than in a node that forks, whose other reserves cover those.
+        """
+        traffic = min(TRAFFIC_COPIES * self.server.budget.limit, TRAFFIC_BYTES_MAX)
+        least = self._plan.footprint - (self._total - self._total_overhead)
+        return max(self.free_memory() - traffic, least, 0)
 
     def link_up(self, peer: str) -> None:
         if self._report != Report(1, {}, None):
