@@ -2,6 +2,7 @@
 
 import asyncio
 
+import pytest
 import redis
 
 from concur.serve.users import reader_scripts
@@ -40,6 +41,9 @@ def test_a_registered_script_outlasts_eviction_and_a_flush(tmp_path, monkeypatch
             writer.script_flush()
             assert reader.script_exists(first.sha, shared) == [False, False]
             assert first() == 1
+            with pytest.raises(redis.ResponseError):
+                reader.script_load("return (")
+            assert reader.script_exists(reader.register_script("return (").sha) == [False]
 
     async def main():
         async with Guarded(tmp_path) as cluster:

@@ -209,12 +209,18 @@ class Attempt:
                     why += "; each hash field or list element counts as a key"
             why += self.job.connection.gateway.scripts.advice() if type(exc) is Refused else ""
             return error(f"ERR the script was stopped and wrote nothing: {why}")
-        if compiled and script.source is not None and script.replicates:
-            if cached is not None:
+        if compiled and script.source is not None:
+            if not script.replicates:
+                self._cache_for_readers(script.sha, source)
+            elif cached is not None:
                 self._expect_cached(script.sha, True)
             elif script.load or key_counts(cache)[0] < CACHED_MAX:
                 await self._finish(self._call(in_database(m.SCRIPTS, m.Set(script.sha, source))))
         return bulk(script.sha) if compiled and script.load else reply
+
+    def _cache_for_readers(self, sha: bytes, source: bytes) -> None:
+        if users := self.job.connection.gateway.users:
+            users.reader_scripts.add(sha, source)
 
     def _expect_cached(self, sha: bytes, is_cached: bool) -> None:
         """Record a check of the cache. The SHA-1 determines the source, so that is not read."""

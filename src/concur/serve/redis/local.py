@@ -376,8 +376,6 @@ def _run_script(conn: "RespConnection", script: Script, args: list[bytes]) -> No
     """Run or load a script. That of a reader changes neither the data nor the replicated cache."""
     if (cache := _reader_scripts(conn)) is not None:
         source = cache.get(script.sha) if script.source is None else script.source
-        if source is not None:
-            cache.add(script.sha, source)
         script = msgspec.structs.replace(script, source=source, read_only=True, replicates=False)
     conn.run_script(script, sum(map(len, args)))
 
