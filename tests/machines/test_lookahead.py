@@ -183,4 +183,6 @@ def test_work_that_goes_on_for_too_long_stops_pausing(monkeypatch):
 def test_long_commands_keep_their_encoding_and_cover_the_level_of_all_others():
     assert encode(LongExec((b"a",))) == b"\x93\xa9long-exec\x91\xc4\x01a\xc3"
     assert encode(LongCommit((), 1, b"", 2)) == b"\x95\xablong-commit\x90\x01\xc4\x00\x02"
-    assert max(kind.feature_level for kind in Redis.commands) == LongExec.feature_level == QUOTAS
+    assert LongExec.feature_level == QUOTAS
+    later = [kind.__name__ for kind in Redis.commands if kind.feature_level > QUOTAS]
+    assert later == ["AnyOverdue"]  # it precedes a batch, and is never part of a transaction

@@ -15,7 +15,8 @@ from concur.machines import Redis
 from concur.machines.coordination import Coordination, Put
 from concur.machines.redis import Set, SetWith
 from concur.parts.transfer import TakeSnapshot
-from concur.protocols import EPaxos, MultiPaxos
+from concur.protocols.epaxos import EPaxos
+from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
 from concur.serve.client import AsyncClient
 from concur.serve.net.budget import BYTES_MIN, Budget, process_budget
