@@ -381,9 +381,11 @@ class Capacity(Service):
             yield Finding("memory", "warning", cause, "delete data, or give the node more memory")
 
     def gauges(self) -> Iterator[tuple[str, str, float]]:
-        yield "data_bytes", "The memory that the state takes.", self.memory
+        # The quota does not count the overhead, so the capacity leaves it out too.
+        capacity = self._budget - self._total_overhead
+        yield "data_bytes", "The memory that the state takes.", self.memory - self.overhead
         yield "data_quota_bytes", "The store's quota, or 0.", self.quota
-        yield "data_capacity_bytes", "The size at which memory is full.", self._budget
+        yield "data_capacity_bytes", "The size at which memory is full.", capacity
 
 
 def _sliced_replica(server: Core) -> Snapshots[Any] | None:

@@ -31,6 +31,8 @@ SPARE_SHARE = 12
 """The share of the memory that is left for buffers even while a snapshot is installed. At other
 times, they have all of `budget_bytes`.
 """
+LARGEST_REQUEST_BYTES = 64 << 20
+"""The memory of the largest request, with its copies on the way to the journal."""
 HISTORY_BYTES = 48 << 20
 """The memory of the history that a coordination store keeps however full it is."""
 KEY_OVERHEAD_BYTES = 100
@@ -69,7 +71,7 @@ def sliced(limit: int, machine: Machine[Any, Any], can_evict: bool) -> MemoryPla
 
 def spare_bytes(limit: int) -> int:
     """Return the memory that is left for the clients' buffers beside two copies of a full state."""
-    return limit // SPARE_SHARE
+    return max(limit // SPARE_SHARE, LARGEST_REQUEST_BYTES)
 
 
 def usable(limit: int) -> int:
