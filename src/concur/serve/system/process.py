@@ -86,6 +86,8 @@ def _fit_to_memory(limit: int, source: str) -> None:
     map_large_blocks(limit)
     if source.startswith("RLIMIT_") and limit <= SMALL_LIMIT_BYTES:
         threading.stack_size(STACK_BYTES)
+        # libuv ignores that size. Its pool only parses addresses: `resolve` has its own threads.
+        os.environ.setdefault("UV_THREADPOOL_SIZE", "1")
 
 
 def _make_server(config: NodeConfig, accept_rollback: bool, paused: Copy | None = None) -> Server:
