@@ -40,7 +40,9 @@ def test_the_sectors_are_those_of_one_step(seed):
     data = Random(1).randbytes(3 * PIECE_BYTES)
     for size in range(CONTENT_BYTES + 1):
         parts = [data[:size], b"", data, *[data[:300]] * (size % 2 * 20)]
-        assert finish(seal_steps(parts, seed)) == seal(parts, seed)
+        expected = seal(parts, seed)
+        assert finish(seal_steps(parts, seed)) == expected
+        assert not parts
 
 
 def test_a_checksum_is_never_that_of_a_blank_sector(monkeypatch):

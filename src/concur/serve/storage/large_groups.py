@@ -1,19 +1,24 @@
 """Seal a large journal group in pieces, so that the event loop can run between them."""
 
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator
 from zlib import crc32
 
 from concur.serve.storage.disk import PIECE_BYTES, pause
 from concur.serve.storage.sectors import CONTENT_BYTES, GROUP_BYTES_MAX
 
 
-def seal_steps(parts: Sequence[bytes], seed: int) -> Generator[Callable[[], None], None, bytearray]:
-    """Return or raise what `sectors.seal` does, with a pause after about every `PIECE_BYTES`."""
+def seal_steps(parts: list[bytes], seed: int) -> Generator[Callable[[], None], None, bytearray]:
+    """Return or raise what `sectors.seal` does, with a pause after about every `PIECE_BYTES`.
+
+    Each part is removed from `parts` as it is copied, so that the group is not in memory twice.
+    """
     size = sum(map(len, parts))
     if size > GROUP_BYTES_MAX:
         raise OverflowError(f"cannot sync {size} bytes at once, the limit is {GROUP_BYTES_MAX}")
     group, content = bytearray(), bytearray(size.to_bytes(4))
-    for part in parts:
+    parts.reverse()
+    while parts:
+        part = parts.pop()
         for at in range(0, len(part), PIECE_BYTES):
             content += memoryview(part)[at : at + PIECE_BYTES]
             if len(content) >= PIECE_BYTES:
