@@ -156,6 +156,29 @@ def test_a_leaders_queues_are_bounded_in_bytes(kind: Any, monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("kind", PROTOCOLS)
+def test_a_limited_queue_turns_away_only_large_commands(
+    kind: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(batching, "SMALL_BYTES", 100)
+    monkeypatch.setattr(batching, "PIPELINE_BYTES_MAX", 1)
+    table = with_leader(kind)
+    node: Any = table.nodes["r1"]
+    node.limit_queue(1000)
+
+    def is_admitted(seq: int, size: int) -> bool:
+        table.put("c9", "r1", Request(Command("s", seq, bytes(size))))
+        table.deliver(Request, to="r1")
+        return not any(isinstance(m, Overloaded) and m.seq == seq for _, _, m in table.wires)
+
+    assert is_admitted(0, 10)  # it fills the pipeline
+    assert is_admitted(1, 2000), "a command above the limit fits in an empty queue"
+    assert not is_admitted(2, 101)
+    assert is_admitted(3, 100)
+    table.run(0.2)
+    assert is_admitted(4, 2000)
+
+
+@pytest.mark.parametrize("kind", PROTOCOLS)
 def test_batches_in_flight_are_bounded_in_bytes(kind: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """Disks write it while everybody waits for a word of the leader."""
     monkeypatch.setattr(batching, "PIPELINE_BYTES_MAX", 5000)

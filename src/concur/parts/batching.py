@@ -8,7 +8,8 @@ no latency and batches grow with the load. Once `queue_max` commands wait, new o
 **Byte limits.** A message that is too large for the network would be retransmitted forever and
 never arrive. A command therefore has at most COMMAND_BYTES_MAX, and a batch of several commands at
 most BATCH_BYTES_MAX. A protocol that puts several batches into one message must count bytes too.
-The commands and reads that wait at a leader have at most WAITING_BYTES_MAX in total.
+The commands and reads that wait at a leader have at most WAITING_BYTES_MAX in total. A
+driver with little memory turns large ones away sooner.
 
 Batches in flight are written to disk, and every message waits for those writes, including
 heartbeats. Too many bytes at once would keep a leader silent for longer than an election timeout,
@@ -36,6 +37,8 @@ BATCH_BYTES_MAX = 4 << 20
 WAITING_BYTES_MAX = 64 << 20
 """Maximum total size of the commands and reads that wait at a leader: several of the largest."""
 
+SMALL_BYTES = 64 << 10
+"""Requests up to this size are exempt from `Batching.limit_queue`."""
 
 PIPELINE_BYTES_MAX = 4 << 20
 """Bytes in flight at which a leader stops proposing batches."""
@@ -53,6 +56,8 @@ class Batching(Node[B]):
     waiting_bytes: int = 0  # bodies of queued commands and pending reads (concur.parts.reads)
     in_flight_bytes: int = 0  # proposed commands whose clients still wait for a reply
     batch_timer: bool = False
+
+    _backlog_bytes_max = WAITING_BYTES_MAX  # see `limit_queue`
 
     @abstractmethod
     def leads(self) -> bool:
@@ -111,12 +116,20 @@ class Batching(Node[B]):
             self.observe("too_large", size)
             self.send(client, Reply(request.session, request.seq, None))
             return False
-        if waiting >= self.params.queue_max or self.waiting_bytes + size > WAITING_BYTES_MAX:
+        is_full = waiting >= self.params.queue_max or self.waiting_bytes + size > WAITING_BYTES_MAX
+        if is_full or (size > SMALL_BYTES and self.waiting_bytes >= self._backlog_bytes_max):
             self.observe("overloaded")
             self.send(client, Overloaded(request.session, request.seq))
             return False
         self.waiting_bytes += size
         return True
+
+    def limit_queue(self, bytes_max: int) -> None:
+        """Answer large requests with `Overloaded` while `bytes_max` wait. Small ones still pass.
+
+        A driver that knows its memory calls this.
+        """
+        self._backlog_bytes_max = bytes_max
 
     def turn_end_due(self) -> bool:
         return bool(self.queue)

@@ -92,6 +92,7 @@ from concur.serve.storage.fullness import Fullness
 from concur.serve.storage.identity import Identity, has_run
 from concur.serve.storage.layout import NODES, SET_ASIDE
 from concur.serve.storage.log_upkeep import LogUpkeep
+from concur.serve.storage.memory_plan import queue_bytes
 from concur.serve.storage.scrub import Scrub
 from concur.serve.storage.store import Store
 from concur.serve.storage.syncer import Syncer
@@ -399,9 +400,18 @@ class Server:
             client_tls=client_context(*files) if files else None,
             login=self.config.login(),
             insecure=self.config.security.is_insecure("peers") or bool(files and has_users),
-            limits=Limits(connections_max=min(Limits().connections_max, peers_share())),
+            limits=self._link_limits(),
             **callbacks,
         )
+
+    def _link_limits(self) -> Limits:
+        """Return limits that fit this process's descriptors and memory."""
+        limits = Limits(connections_max=min(Limits().connections_max, peers_share()))
+        roles = [role for each in self.groups.values() for role in each.protocol.roles()]
+        if any(role.links == "stream" for role in roles):  # they do not expect to lose messages
+            return limits
+        backlog = queue_bytes(self.budget.memory_limit, len(self.config.nodes) - 1)
+        return replace(limits, backlog_bytes_max=backlog)
 
     def _guard(self, is_waiting: bool) -> Guard | None:
         if self.users is None and not self.config.security.peer_password_file:

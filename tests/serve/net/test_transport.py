@@ -412,6 +412,21 @@ def test_a_busy_receiver_sends_an_unsolicited_pong() -> None:
 
 
 @on_each_loop
+def test_a_backlog_for_a_peer_drops_only_large_messages(play: Play) -> None:
+    async def scenario() -> None:
+        here, there = await pair(limits=limits(backlog_bytes_max=100_000))
+        large, small = bytes(200_000), bytes(64 << 10)
+        assert here.send("r2", large, large, small) == [True, False, True]
+        assert here.counters["dropped: queue full"] == 1
+        await async_until(lambda: there.messages == [large, small])
+        assert here.send("r2", large) == [True]
+        await here.close()
+        await there.close()
+
+    play(scenario)
+
+
+@on_each_loop
 def test_a_peer_that_does_not_read_costs_its_queue_and_nothing_else(play: Play) -> None:
     async def scenario() -> None:
         site, other = (

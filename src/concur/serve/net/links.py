@@ -94,6 +94,8 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
         Seconds between pings.
     silent_pings_max : int, default 5
         The number of ping intervals without any data after which a link is dropped.
+    backlog_bytes_max : int, default 64 MiB
+        The bytes waiting for a dialled peer at which further messages above 64 KiB are dropped.
     """
 
     frame_bytes_max: int = 64 << 20
@@ -104,6 +106,7 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     back_off_s: tuple[float, float] = (0.05, 1.0)
     ping_s: float = 1.0
     silent_pings_max: int = 5
+    backlog_bytes_max: int = 64 << 20
 
 
 WRITE_BUFFER_BYTES = 16 << 10

@@ -30,7 +30,7 @@ import msgspec
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.serve.net.addresses import cannot_listen, join_address, split_address
-from concur.serve.net.budget import Budget
+from concur.serve.net.budget import SMALL_BYTES, Budget
 from concur.serve.net.dialler import Dialler, Failure
 from concur.serve.net.frames import Hello
 from concur.serve.net.handshake import Identity, format_ids
@@ -269,8 +269,12 @@ class Transport:
         if link is None:
             self.counters["dropped: no link"] += 1
             return False
-        if len(message) > self.limits.frame_bytes_max:
+        size = len(message)
+        if size > self.limits.frame_bytes_max:
             self.counters["dropped: too large"] += 1
+            return False
+        if size > SMALL_BYTES and link.dialled and link.queued >= self.limits.backlog_bytes_max:
+            self.counters["dropped: queue full"] += 1
             return False
         if urgent:
             return link.send_urgent((group, source, to, path), message)

@@ -25,6 +25,7 @@ from concur.machines.redis.quota import EMPTY_BYTES, used_bytes
 from concur.machines.redis.snapshot import has_large_collection, needs_version_4
 from concur.messages import encode
 from concur.node import Node
+from concur.parts.batching import Batching
 from concur.parts.parameters import LOG_ENTRIES_MAX
 from concur.parts.transfer import LARGE_BYTES, Snapshots
 from concur.serve.interfaces import Core
@@ -42,7 +43,7 @@ STEP_BYTES = 256 << 10
 AMPLE_BYTES = 128 << 20
 """More room than this is not announced."""
 LOG_SHARE, LOG_BYTES_MIN = 32, 4 << 20
-"""`log_bytes_max` is at most this share of the memory."""
+"""The `log_bytes_max` of all groups together is at most this share of the memory."""
 RESTORED_PER_BYTE = 8
 """The most memory that a byte of a snapshot takes once it is restored, with tiny keys."""
 MEMORY_PER_ENTRY = 16 << 10
@@ -98,7 +99,8 @@ class Capacity(Service):
 
     def load(self) -> None:
         """Fit the log to the memory, unless the operator has chosen its size."""
-        server, most = self.server, max(self._limit[0] // LOG_SHARE, LOG_BYTES_MIN)
+        server, groups = self.server, len(self._groups())
+        most = max(self._limit[0] // LOG_SHARE // groups, LOG_BYTES_MIN)
         for name, size in server.protocol.get_params().items():
             is_default = name.endswith("log_bytes_max") and name not in server.config.parameters
             if is_default and size > most:
@@ -228,6 +230,8 @@ class Capacity(Service):
         while True:
             self._limit = env.memory_limit()  # an operator can change it at any time
             self.server.budget.follow(self.memory_limit)
+            if isinstance(replica := self.server.replica, Batching):
+                replica.limit_queue(memory_plan.queue_bytes(self.memory_limit, len(self._groups())))
             for _ in range(POLLS_PER_LIMIT):
                 self._measure_versions()
                 self.measure(is_poll=True)

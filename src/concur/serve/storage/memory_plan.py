@@ -37,6 +37,8 @@ HISTORY_BYTES = 48 << 20
 """The memory of the history that a coordination store keeps however full it is."""
 KEY_OVERHEAD_BYTES = 100
 """What a key of a coordination store takes beyond its `footprint`, in a fragmented heap."""
+QUEUE_SHARE, QUEUE_BYTES_MIN = 16, 16 << 20
+"""The share of the memory for each kind of queue in `queue_bytes`, and the least for one queue."""
 
 
 class MemoryPlan(NamedTuple):
@@ -72,6 +74,14 @@ def sliced(limit: int, machine: Machine[Any, Any], can_evict: bool) -> MemoryPla
 def spare_bytes(limit: int) -> int:
     """Return the memory that is left for the clients' buffers beside two copies of a full state."""
     return max(limit // SPARE_SHARE, LARGEST_REQUEST_BYTES)
+
+
+def queue_bytes(limit: int, queues: int) -> int:
+    """Return the backlog at which one of so many `queues` of a kind takes no large messages.
+
+    The kinds are the links to peers, and the commands that wait at the leaders of the groups.
+    """
+    return max(limit // QUEUE_SHARE // max(queues, 1), QUEUE_BYTES_MIN)
 
 
 def usable(limit: int) -> int:
