@@ -117,15 +117,20 @@ class Batching(Node[B]):
             self.send(client, Reply(request.session, request.seq, None))
             return False
         is_full = waiting >= self.params.queue_max or self.waiting_bytes + size > WAITING_BYTES_MAX
-        if is_full or (size > SMALL_BYTES and self.waiting_bytes >= self._backlog_bytes_max):
+        if is_full or (size > SMALL_BYTES and self._turns_away_large(request)):
             self.observe("overloaded")
             self.send(client, Overloaded(request.session, request.seq))
             return False
         self.waiting_bytes += size
         return True
 
+    def _turns_away_large(self, request: Command | Read) -> bool:
+        """Reads are not retried. With an empty queue, the backlog may be waiting for `request`."""
+        is_queued = type(request) is Command and bool(self.queue)
+        return is_queued and self.waiting_bytes >= self._backlog_bytes_max
+
     def limit_queue(self, bytes_max: int) -> None:
-        """Answer large requests with `Overloaded` while `bytes_max` wait. Small ones still pass.
+        """Answer large commands with `Overloaded` while `bytes_max` wait. Small ones still pass.
 
         A driver that knows its memory calls this.
         """

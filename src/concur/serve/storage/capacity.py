@@ -43,7 +43,9 @@ STEP_BYTES = 256 << 10
 AMPLE_BYTES = 128 << 20
 """More room than this is not announced."""
 LOG_SHARE, LOG_BYTES_MIN = 32, 4 << 20
-"""The `log_bytes_max` of all groups together is at most this share of the memory."""
+"""`log_bytes_max` is at most this share of the memory."""
+GROUP_LOG_BYTES_MIN = 8 << 20
+"""A node whose share is below the default divides it among its groups, down to this size."""
 RESTORED_PER_BYTE = 8
 """The most memory that a byte of a snapshot takes once it is restored, with tiny keys."""
 MEMORY_PER_ENTRY = 16 << 10
@@ -99,11 +101,11 @@ class Capacity(Service):
 
     def load(self) -> None:
         """Fit the log to the memory, unless the operator has chosen its size."""
-        server, groups = self.server, len(self._groups())
-        most = max(self._limit[0] // LOG_SHARE // groups, LOG_BYTES_MIN)
+        server, whole = self.server, max(self._limit[0] // LOG_SHARE, LOG_BYTES_MIN)
+        most = max(whole // len(self._groups()), min(whole, GROUP_LOG_BYTES_MIN))
         for name, size in server.protocol.get_params().items():
             is_default = name.endswith("log_bytes_max") and name not in server.config.parameters
-            if is_default and size > most:
+            if is_default and size > whole:
                 server.protocol.set_params(**{name: most})
         name = "log_entries_max"
         declared = server.protocol.parameters.get(name)
