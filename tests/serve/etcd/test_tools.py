@@ -158,7 +158,7 @@ def test_every_other_method_is_unimplemented_and_names_only_real_commands(cluste
     remote, advice = cluster.remotes["r1"], {}
     for service in rpc.DESCRIPTOR.services_by_name.values():
         for method in service.methods:
-            if method.name not in (*JSON_PATHS, "Watch", "Defragment", "Snapshot"):
+            if method.name not in (*JSON_PATHS, "Watch", "Defragment", "Snapshot", "Authenticate"):
                 call = remote.channel.unary_unary(f"/{service.full_name}/{method.name}")
                 with pytest.raises(grpc.RpcError) as raised:
                     call(b"", timeout=GENEROUS_S)
