@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from concur.machines import Batch, MachineError
+from concur.machines import MachineError
 from concur.machines import redis as m
 from concur.machines.redis import keyspace
 from concur.machines.redis.commands import MESSAGES_BYTES_MAX
@@ -76,7 +76,8 @@ def test_a_watch_notices_every_change_and_nothing_else(number: int, key: bytes) 
 
 def test_a_watch_notices_a_batch_of_sets() -> None:
     state = after(m.Set(b"a", b""), m.Watch((b"a",)))
-    done = Batch(REDIS).apply(state, (m.Set(b"a", b""), m.Set(b"b", b"")))
+    done = REDIS.run_all(state, (m.Set(b"a", b""), m.Set(b"b", b"")), 100)
+    assert done is not None
     assert results(m.Stamps((b"a",)), state=done[0]) == [(None,)]
 
 

@@ -42,6 +42,7 @@ from concur.machines.redis.unlimited import Exemption, decode_wide, exempt_call,
 from concur.messages import encode
 
 _READS = frozenset(cmd.READS)
+_HEADER_BYTES_MAX = 5  # MessagePack's overhead for a bytes value
 _EVENT_NAMES = {Set: "put", cmd.Delete: "delete-all"}
 
 _HANDLERS: dict[type, Any] = (
@@ -108,6 +109,29 @@ class Redis(Machine[Keyspace, Any]):
         steps = self.apply_steps(before, command) if self._has_steps else None
         after, result = self.apply(before, command) if steps is None else (yield from steps)
         return state if after is before else keyspace.with_database(state, number, after), result
+
+    def run_all(
+        self, state: Keyspace, commands: tuple[Any, ...], bytes_max: int
+    ) -> tuple[Keyspace, tuple[bytes, ...]] | None:
+        """Handle a batch of GETs of strings, or of SETs after any tick."""
+        if not commands or type(commands[-1]) not in (cmd.Get, Set):
+            return None
+        ticks = 1 if type(commands[0]) is cmd.Tick else 0
+        kinds = set(map(type, commands[ticks:]))
+        if type(self).apply is not Redis.apply:
+            return None
+        if kinds == {cmd.Get} and not ticks:
+            found = [keyspace.value_at(state, command.key) for command in commands]
+            strings = [value for value in found if type(value) is bytes]
+            fits = sum(map(len, strings)) + _HEADER_BYTES_MAX * len(strings) < bytes_max
+            is_whole = fits and len(strings) == len(found)
+            return (state, tuple(map(encode, strings))) if is_whole else None
+        if kinds != {Set} or len(commands) >= bytes_max:
+            return None
+        if ticks:
+            state = keyspace.advance(state, commands[0].now_ms)
+        pairs = {command.key: command.value for command in commands[ticks:]}
+        return keyspace.bind_all(state, pairs), (encode(None),) * len(commands)
 
     def _apply_run(
         self, state: Keyspace, commands: tuple[Any, ...], start: int, bytes_max: int
