@@ -169,7 +169,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
     security: Security = Security()
     groups: dict[str, Group] = {}
     users: dict[str, UserEntry] | None = None
-    """None admits everyone, and an empty table nobody."""
+    """None admits every client, and an empty table admits none."""
     group: str = ""
     """The group that this configuration describes; "" is the first, unnamed group."""
     base: str = "."

@@ -293,7 +293,7 @@ def test_the_heap_is_not_walked_again_until_the_process_grows(monkeypatch):
 def test_old_versions_of_a_follower_stop_the_writers_until_it_falls_behind(tmp_path, monkeypatch):
     monkeypatch.setattr(capacity, "LARGE_BYTES", 0)
     monkeypatch.setattr(env, "memory_in_use", lambda _: 1 << 60)
-    monkeypatch.setattr(versions, "PATIENCE_S", 3600)
+    monkeypatch.setattr(versions, "BLOCKED_S_MAX", 3600)
     monkeypatch.setattr("concur.serve.ops.shortage.BEHIND_S_MIN", 0)
 
     async def scenario():
@@ -306,7 +306,7 @@ def test_old_versions_of_a_follower_stop_the_writers_until_it_falls_behind(tmp_p
             await client.propose(Set(b"k", b"1"))
             with follower.store.versions.held():
                 await async_until(lambda: client.gate.room.log_left() == 0)
-                monkeypatch.setattr(versions, "PATIENCE_S", 0)
+                monkeypatch.setattr(versions, "BLOCKED_S_MAX", 0)
                 await async_until(lambda: follower.capacity.is_withdrawn)
                 await async_until(lambda: client.gate.room.is_ample)
                 await client.propose(Set(b"k", b"2"))

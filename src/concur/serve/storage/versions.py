@@ -16,7 +16,7 @@ GROWTH_SHARE = 64
 """While there is room, the heap is measured again once the process has grown by this share."""
 REST_FACTOR = 20
 """Measuring a large heap takes long, and is followed by a rest of this many times as long."""
-PATIENCE_S = 3.0
+BLOCKED_S_MAX = 3.0
 """How long the writers wait for a node whose memory is used up, or whose save does not advance."""
 
 
@@ -84,4 +84,4 @@ class OldVersions:
         elif self._blocked_since_s is None:
             self._blocked_since_s = now_s
         blocked_s = 0 if self._blocked_since_s is None else now_s - self._blocked_since_s
-        self.is_exhausted = blocked_s >= PATIENCE_S
+        self.is_exhausted = blocked_s >= BLOCKED_S_MAX

@@ -1,8 +1,8 @@
 """Decide who may use a node's peer port, and what a user's client may send there.
 
 A *node* proves the peer password or, with TLS, has a certificate with the name of a node. A *user*
-has one id, which begins with its name. A *stranger* has any other certificate of the authority. It
-may be a node that is about to join, so it gets the cluster's description, and nothing else.
+has one id, which begins with its name. An *unknown peer* has any other certificate of the
+authority. It may be a node that is about to join, so it gets only the cluster's description.
 """
 
 from collections.abc import Mapping
@@ -44,7 +44,7 @@ class PeerGuard:
     """The `Guard` of a transport. Without `users`, it admits everyone, and only answers logins.
 
     A node that `is_waiting` holds no data that a link could reach. It accepts the links of
-    strangers, because they may be members that its node file does not list.
+    unknown peers, because they may be members that its node file does not list.
     """
 
     def __init__(self, server: Process, users: Users | None, is_waiting: bool) -> None:
@@ -77,9 +77,9 @@ class PeerGuard:
             return Grant()
         if user := users.with_certificate(names):
             return self._admit_user(users, user, first, False)
-        return self._admit_stranger(first, names)
+        return self._admit_unknown(first, names)
 
-    def _admit_stranger(self, first: Hello | Query, names: frozenset[str]) -> Grant:
+    def _admit_unknown(self, first: Hello | Query, names: frozenset[str]) -> Grant:
         if isinstance(first, Query):
             question: Question = decode(first.body, Question)
             if not question.seed and (question.report is None or question.report.node in names):
