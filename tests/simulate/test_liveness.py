@@ -3,6 +3,7 @@
 import pytest
 
 from concur import CRAQ, MultiPaxos, Simulation
+from concur.errors import BadInput
 from concur.faults import Lasting, Schedule
 from concur.parts.client import Request
 from concur.protocols.craq import CRAQReplica
@@ -19,6 +20,18 @@ def test_a_cluster_without_a_leader_after_healing_is_a_violation(seed: int) -> N
     assert [v.property for v in run.violations_] == ["every_command_completes_after_healing"]
     healthy = Simulation(MultiPaxos(), **options).run(faults="leader-crash", seconds=seconds)
     assert healthy.violations_ == ()
+
+
+@pytest.mark.parametrize("protocol", [MultiPaxos(), Dead()])
+def test_a_bound_of_zero_disables_the_check(protocol: MultiPaxos) -> None:
+    run = Simulation(protocol, clients=2, liveness_s=0).run(faults="leader-crash", seconds=1)
+    assert run.violations_ == ()
+
+
+@pytest.mark.parametrize("bound", [-1, "15", None, float("inf"), float("nan")])
+def test_an_invalid_bound_is_refused(bound: float) -> None:
+    with pytest.raises(BadInput, match=r"liveness_s: .*, expected a number from 0"):
+        Simulation("raft", liveness_s=bound).run(seconds=0.1)
 
 
 def test_every_client_is_served_once_more_after_a_late_healing() -> None:

@@ -116,7 +116,7 @@ class Liveness:
 
     def still_waiting(self, client: str, command: Any, sent_ns: int) -> None:
         """Check a request that has not ended when the run stops."""
-        if self.world.now - min(sent_ns, self.answered_ns) < self.bound_ns:
+        if not self.bound_ns or self.world.now - min(sent_ns, self.answered_ns) < self.bound_ns:
             return
         what = f"has no answer after {_s(self.world.now - sent_ns)}"
         if not self._was_congested(sent_ns):

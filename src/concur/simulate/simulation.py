@@ -110,7 +110,7 @@ class Simulation:
         The global properties to check; by default, those that the protocol declares.
     liveness_s : float, default 15
         Once the faults have healed, every command must complete within this many virtual seconds. 0
-        disables the check.
+        disables the check, and ends the run without waiting for outstanding requests.
     check_s_max : float, default 60
         The time limit for checking the history, in seconds of real time.
     check_every : int, default 1
@@ -614,6 +614,7 @@ class Simulation:
         spares: int,
     ) -> World:
         whole("check_every", self.check_every, 0, 10**12)
+        between("liveness_s", self.liveness_s, 0, 1e9)
         costs = self.costs
         if isinstance(self.protocol, Profile):  # its servers are their own gateways
             costs = costs and structs.replace(costs, gateway=None)
