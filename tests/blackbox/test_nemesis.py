@@ -6,10 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from concur.blackbox import Options, Servers, effects, nemesis
+from concur.blackbox import Options, Servers, nemesis, probes
 from concur.blackbox.judge import judge
 from concur.blackbox.options import options_from
-from concur.blackbox.plans import Kill, Overlap, Takeover, thorough, timed
+from concur.blackbox.plans import Kill, Overlap, Takeover, systematic, timed
 from concur.blackbox.result import Injected
 from concur.blackbox.system import Cluster
 from concur.faults.catalogue import Pause
@@ -67,8 +67,8 @@ class Model(Cluster):
 
 @pytest.fixture(autouse=True)
 def brief(monkeypatch):
-    monkeypatch.setattr(effects, "RETRY_S", 0.01)
-    monkeypatch.setattr(effects, "RECOVERY_S_MAX", 0.5)
+    monkeypatch.setattr(probes, "RETRY_S", 0.01)
+    monkeypatch.setattr(probes, "RECOVERY_S_MAX", 0.5)
 
 
 def inject(cluster):
@@ -91,7 +91,7 @@ def test_the_wait_for_a_system_without_failover_ends_and_raises_no_doubt(tmp_pat
     cluster = Model(tmp_path, nemesis="partition")
     outcomes = [fault.outcome[:22] for fault in inject(cluster)[:3]]
     assert outcomes == ["the others took no wri", *["the others took writes"] * 2]
-    asyncio.run(effects.check_recovery(cluster))
+    asyncio.run(probes.check_recovery(cluster))
     assert not cluster.doubts
 
 
@@ -109,7 +109,7 @@ def test_all_nodes_die_at_once_and_faults_overlap(tmp_path):
     assert cluster.events[0] == ({*cluster.nodes}, False)
     assert any(is_cut for _, is_cut in cluster.events)
     assert [fault.from_s for fault in faults] == sorted(fault.from_s for fault in faults)
-    overlaps = [fault for _, fault in thorough(cluster.options, 3) if isinstance(fault, Overlap)]
+    overlaps = [fault for _, fault in systematic(cluster.options, 3) if isinstance(fault, Overlap)]
     assert [fault.inner[0] for fault in overlaps] == ["kill", "kill-one", "pause"]
 
 
@@ -133,7 +133,7 @@ def test_an_isolation_that_is_cut_short_is_doubted_unless_a_limit_was_given(
 def test_further_kinds_and_nodes_do_not_shorten_an_isolation(tmp_path):
     cluster = Model(tmp_path, nemesis=KINDS, node_count=5)
     cluster.now_ns = lambda: 0
-    wait_s = nemesis._Nemesis(cluster, [])._wait_s(thorough(cluster.options, 3), 144)
+    wait_s = nemesis._Nemesis(cluster, [])._wait_s(systematic(cluster.options, 3), 144)
     assert wait_s == nemesis.WAIT_S_MAX
 
 
@@ -182,15 +182,15 @@ def test_a_fault_that_a_starved_runner_hardly_loaded_proves_nothing(tmp_path, ra
 def test_a_system_that_does_not_recover_is_doubted(tmp_path, broken, doubt):
     cluster = Model(tmp_path)
     setattr(cluster, broken, lambda *_: asyncio.sleep(0))
-    asyncio.run(effects.check_recovery(cluster))
+    asyncio.run(probes.check_recovery(cluster))
     assert doubt in cluster.doubts[0]
 
 
 @pytest.mark.parametrize("count", [1, 2, 3, 7])
-def test_a_thorough_plan_takes_out_each_node(count):
+def test_a_systematic_plan_takes_out_each_node(count):
     options = Options(node_count=count, nemesis=("pause", "kill-one", "kill", "power"))
-    steps = thorough(options, 3)
-    assert steps == thorough(options, 3)
+    steps = systematic(options, 3)
+    assert steps == systematic(options, 3)
     hosts = [fault.host for _, fault in steps if isinstance(fault, Takeover)]
     assert hosts == ([*options.nodes] * 2 if count > 1 else [])
 

@@ -90,7 +90,7 @@ def test_exactly_the_synced_data_survives(watcher, tmp_path, how):
     execute(watcher, KEPT[how])
     assert after_power_loss(watcher, tmp_path) == OLD | {"a": b"data"}
     assert watcher.disk.is_used
-    assert not watcher.disk.elsewhere()
+    assert not watcher.disk.files_outside()
 
 
 @pytest.mark.parametrize(
@@ -133,13 +133,13 @@ def test_nothing_outside_the_folder_is_touched(watcher, tmp_path):
     execute(watcher, script + "new('d/mine', b'data'); os.symlink('../other', 'later')")
     after_power_loss(watcher, tmp_path)
     assert (outside.read_bytes(), outside.with_name("mine").read_bytes()) == (b"theirs", b"data")
-    assert watcher.disk.elsewhere() == [os.path.realpath(outside.with_name("mine"))]
+    assert watcher.disk.files_outside() == [os.path.realpath(outside.with_name("mine"))]
 
 
 def test_a_file_outside_that_is_replaced_in_each_life_is_reported(watcher, tmp_path):
     for expected in [], [os.path.realpath(tmp_path / "state")]:
         execute(watcher, "new('../next', b'data'); os.rename('../next', '../state')")
-        assert watcher.disk.elsewhere() == expected
+        assert watcher.disk.files_outside() == expected
         watcher.disk.lose_power()
 
 

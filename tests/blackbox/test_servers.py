@@ -26,7 +26,7 @@ def toy(tmp_path, monkeypatch):
     def run_toy(defect="", edit=("", ""), client=None, steps=40, **options):
         pace(monkeypatch, steps, cuts_block=defect not in ("silent", "shared"))
         if defect in ("read-only", "stale"):  # these never recover
-            monkeypatch.setattr("concur.blackbox.effects.RECOVERY_S_MAX", 0.5)
+            monkeypatch.setattr("concur.blackbox.probes.RECOVERY_S_MAX", 0.5)
         monkeypatch.setenv("TOY", defect)
         file = shutil.copytree(TOY, tmp_path / "a b", dirs_exist_ok=True) / "system.toml"
         file.write_text(file.read_text().replace(*edit))

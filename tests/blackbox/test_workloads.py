@@ -14,7 +14,7 @@ from types import SimpleNamespace
 import pytest
 
 from concur.blackbox import Options, Servers, run
-from concur.blackbox.effects import check_recovery
+from concur.blackbox.probes import check_recovery
 from concur.blackbox.servers.connection import Connection, Disconnected, Timeouts, is_refusal
 from concur.blackbox.servers.load import ClientCluster
 from concur.blackbox.servers.settings import server_workload

@@ -37,7 +37,7 @@ def judge(name: str, cluster: Cluster, faults: Sequence[Injected]) -> Result:
     notes += [f"Met no traffic: {f.what}, at {f.from_s:.1f} s." for f in faults if not f.effective]
     doubts, statistics = list(cluster.doubts), {}
     if not cluster.failed.is_set():
-        doubts += _thin(load, served, faults)
+        doubts += _too_few_successes(load, served, faults)
         doubts += _unrecovered(compress(operations, answered), faults)
         doubts += _untested(cluster, load, faults)
         statistics["requests per second"], shortfall = _request_rate(cluster, operations)
@@ -169,7 +169,7 @@ def _is_starved(cluster: Cluster, operations: Sequence[Operation], fault: Inject
     return count < int(rate_min * (to_s - from_s))
 
 
-def _in_calm(operations: Sequence[Operation], faults: Sequence[Injected]) -> list[Operation]:
+def _outside_faults(operations: Sequence[Operation], faults: Sequence[Injected]) -> list[Operation]:
     """Return the operations that began outside faults. During one, a system may refuse all."""
     begins, ends = sorted(f.from_s for f in faults), sorted(f.to_s for f in faults)
     return [
@@ -179,13 +179,13 @@ def _in_calm(operations: Sequence[Operation], faults: Sequence[Injected]) -> lis
     ]
 
 
-def _thin(
+def _too_few_successes(
     operations: Sequence[Operation], served: Sequence[Operation], faults: Sequence[Injected]
 ) -> Iterator[str]:
     """Yield the ways in which too little succeeded. A system that does nothing is consistent."""
     for f in sorted({op.f for op in operations}):
         tried, count = [op for op in operations if op.f == f], sum(op.f == f for op in served)
-        calm = _in_calm(tried, faults)
+        calm = _outside_faults(tried, faults)
         if not count or count < SUCCEEDED_SHARE_MIN * len(calm):
             error = next((f"; last error: {op.error}" for op in tried[::-1] if op.error), "")
             yield f"only {count:,} of {len(tried):,} {f} operations succeeded{error}"

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import cast
 
-from concur.blackbox import effects, plans
+from concur.blackbox import plans, probes
 from concur.blackbox.plans import CALM_SHARE_MIN, Kill, Overlap, PowerLoss, Step, Takeover
 from concur.blackbox.result import Injected
 from concur.blackbox.system import Cluster
@@ -37,11 +37,11 @@ async def inject(cluster: Cluster, injected: list[Injected]) -> None:
     if not options.nemesis:
         return
     for_s, limit_s = options.nemesis_interval_s, options.time_limit_s
-    steps = plans.thorough(options, for_s)
+    steps = plans.systematic(options, for_s)
     if options.until_done:
         limit_s *= PLAN_SHARE
         for_s = min(for_s, limit_s / _intervals(steps))
-        await nemesis.follow(plans.thorough(options, for_s), limit_s)
+        await nemesis.follow(plans.systematic(options, for_s), limit_s)
         return
     done_s = 0.0
     if cluster.isolates and _intervals(steps) * for_s <= limit_s:
@@ -75,7 +75,7 @@ def _restarts(fault: Fault) -> bool:
 class _Nemesis:
     def __init__(self, cluster: Cluster, injected: list[Injected]) -> None:
         self._cluster, self._injected = cluster, injected
-        self._probes = cluster.has_fresh and cluster.options.rate > 0
+        self._can_probe = cluster.has_fresh and cluster.options.rate > 0
         self._is_cut_short = False
         """Whether lack of time ended or omitted an isolation before the others took over."""
 
@@ -106,8 +106,8 @@ class _Nemesis:
 
     async def await_recovery(self) -> None:
         """Wait for a write after the last fault. If none succeeds, wait for no further ones."""
-        if self._probes:
-            self._probes = await effects.check_writes(self._cluster, self._injected[-1].what)
+        if self._can_probe:
+            self._can_probe = await probes.check_writes(self._cluster, self._injected[-1].what)
 
     def _untried(self, steps: Sequence[Step]) -> list[Fault]:
         """Return a fault of each kind in `steps` that the run has yet to inject."""
@@ -147,14 +147,14 @@ class _Nemesis:
     async def _await_takeover(self, takeover: Takeover, wait_s: float) -> str:
         """Wait until another node takes a write, and then while both sides serve clients."""
         cluster, from_s, limit_s = self._cluster, self.now_s, wait_s + takeover.for_s
-        if not self._probes:
+        if not self._can_probe:
             return await asyncio.sleep(takeover.for_s, "")
         others = [node for node in cluster.nodes if node != takeover.host]
         others = [node for node in others if node in cluster.targets()]
         if not others:  # the clients know only this node
             return await asyncio.sleep(takeover.for_s, "clients use no other node")
         is_short = _is_isolation(takeover) and wait_s < WAIT_S_MAX
-        if await effects.first_write(cluster, others, limit_s) is None:
+        if await probes.first_write(cluster, others, limit_s) is None:
             self._is_cut_short |= is_short
             return f"the others took no write within {limit_s:.1f} s"
         took_s = self.now_s - from_s
@@ -169,8 +169,8 @@ class _Nemesis:
     async def _record(self, kind: str, fault: Fault, hold: Hold) -> None:
         cluster, links = self._cluster, self._cluster.links
         from_s, hits, what, outcome = self.now_s, links.hits, str(fault), ""
-        if cluster.calm_count is None:
-            cluster.calm_count = len(cluster.recorder.history)
+        if cluster.pre_fault_count is None:
+            cluster.pre_fault_count = len(cluster.recorder.history)
         try:
             if isinstance(fault, Kill):
                 outcome = await self._kill(fault, hold)
@@ -206,8 +206,8 @@ class _Nemesis:
 
     async def _last_write(self, for_s: float) -> None:
         """Return as soon as a write is acknowledged, so that the nodes have no time to flush it."""
-        if self._probes:
-            await effects.first_write(self._cluster, self._cluster.targets(), for_s / 2)
+        if self._can_probe:
+            await probes.first_write(self._cluster, self._cluster.targets(), for_s / 2)
 
     async def _disturb(self, fault: Fault, hold: Hold, successor: str = "") -> str:
         """Inject a fault of the links. Before it ends, promote the `successor`, if there is one."""

@@ -1,6 +1,6 @@
 """Draw the faults of a run from its seed.
 
-`timed` fills a time limit with faults of one length. `thorough` is a list without times, whose
+`timed` fills a time limit with faults of one length. `systematic` is a list without times, whose
 faults take each node in turn and last until the other nodes have taken over.
 """
 
@@ -30,7 +30,7 @@ SIMULATED = {
 }
 """The simulator's name for each kind that has another one here."""
 ORDER = "partition", "failover", "kill", "power", "pause", "kill-one", "one-way"
-"""The order of a thorough plan. Earlier kinds get the spare time first."""
+"""The order of a systematic plan. Earlier kinds get the spare time first."""
 OUTER = "partition", "one-way", "loss", "duplication", "pause"
 INNER = "kill", "kill-one", "power", "pause"
 """An inner fault may happen during an outer one. Two cuts never overlap."""
@@ -95,8 +95,8 @@ def timed(options: Options) -> Iterator[Step]:
         yield kind, fault
 
 
-def thorough(options: Options, for_s: float) -> list[Step]:
-    """Return the faults that each kind deserves, and then those that overlap."""
+def systematic(options: Options, for_s: float) -> list[Step]:
+    """Return a series of faults for each kind, and then those that overlap."""
     draws, window = _Draws(options), Window(0, for_s)
     kinds = [kind for kind in ORDER if kind in options.nemesis]
     steps = [(kind, fault) for kind in kinds for fault in draws.series(kind, window)]
@@ -131,7 +131,7 @@ class _Draws:
         return fault
 
     def series(self, kind: str, window: Window) -> list[Fault]:
-        """Return the faults of one kind in a thorough plan."""
+        """Return the faults of one kind in a systematic plan."""
         times, nodes = window.times, self._nodes
         if kind == "kill":
             staggered = self._kill(kind, window, self.stream.shuffled(nodes), at_once=False)

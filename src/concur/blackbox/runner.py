@@ -14,10 +14,10 @@ from typing import Any
 from concur._internal.event_loop import run_ungrouped
 from concur._internal.output import write_whole
 from concur._internal.rng import Stream
-from concur.blackbox.effects import check_recovery
 from concur.blackbox.judge import judge
 from concur.blackbox.nemesis import inject
 from concur.blackbox.options import Options, options_from
+from concur.blackbox.probes import check_recovery
 from concur.blackbox.result import Injected, Result
 from concur.blackbox.system import CUTS, Cluster, System
 from concur.errors import BadInput

@@ -17,7 +17,7 @@ PASSWORD = "s3cret"
 
 
 def query(url, sql):
-    with Table(parse(url)).trying("query") as session:
+    with Table(parse(url)).session_to("query") as session:
         return session.execute(sql)
 
 

@@ -117,7 +117,7 @@ class Disk:
         if not (path := os.path.realpath(path)).startswith(self.folder + os.sep):
             self._written_outside[-1].add(path)
 
-    def elsewhere(self) -> list[str]:
+    def files_outside(self) -> list[str]:
         """Return the files outside the folder that still exist, and may have carried data.
 
         Those were synced, or written on both sides of a power loss, unlike temporary files.

@@ -103,7 +103,7 @@ class PowerSupply:
                 doubts += [
                     f"{node} keeps data outside its directory, where a power loss discards "
                     f"nothing: {path}"
-                    for path in watcher.disk.elsewhere()
+                    for path in watcher.disk.files_outside()
                     if os.path.dirname(path) != logs
                 ]
         if not any(watcher.disk.is_used for watcher in self._watchers.values()):

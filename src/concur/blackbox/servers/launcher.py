@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from concur.blackbox.servers import together
+from concur.blackbox.servers import supervisor
 from concur.blackbox.servers.file import (
     Command,
     Placeholders,
@@ -71,8 +71,8 @@ class Launcher:
         main = file.restart if is_restart and file.restart else file.command
         names, values = self._names(file), self._values(file, node)
         commands = [names.command(each, values) for each in (main, *each_command(file.sidecars))]
-        supervisor = [sys.executable, "-I", "-S", together.__file__, json.dumps(commands)]
-        await self._spawn(node, supervisor if commands[1:] else commands[0], values)
+        supervised = [sys.executable, "-I", "-S", supervisor.__file__, json.dumps(commands)]
+        await self._spawn(node, supervised if commands[1:] else commands[0], values)
 
     async def init(self) -> None:
         """Repeat each `init` command until it succeeds, since the nodes may still be starting."""

@@ -27,7 +27,7 @@ from concur.histories.verdict import NOT_USED, Verdict
 
 RETRY_S = 0.1
 RETRIES = "\nIf the client's library retries, that may hide an error. Turn it off."
-DETOUR_NS = 2_000_000_000
+FALLBACK_NS = 2_000_000_000
 """After a refusal, a client uses other nodes for this long, and then tries its own again."""
 
 
@@ -132,7 +132,7 @@ class ClientCluster(WorkloadCluster):
     def _served_side_by_side(self) -> set[str]:
         """Return the nodes that served while another did, before any fault, and so need no role."""
         f, numbers = self.workload.probe(False).f, defaultdict[str, list[int]](list)
-        for number, op in enumerate(self.history.operations()[: self.calm_count]):
+        for number, op in enumerate(self.history.operations()[: self.pre_fault_count]):
             if op.f == f and op.type == "ok":
                 numbers[self.called[number]].append(number)
         return {
@@ -204,7 +204,7 @@ class _LoadClient(ServerSession):
     def __init__(self, cluster: ClientCluster, index: int) -> None:
         super().__init__(cluster, cluster.nodes[0])
         self._index = index
-        self._detours: dict[bool, tuple[int, int]] = {}
+        self._fallbacks: dict[bool, tuple[int, int]] = {}
         """For reads and for other calls: the number of nodes to skip, and until when."""
 
     async def step(self) -> None:
@@ -212,13 +212,13 @@ class _LoadClient(ServerSession):
 
     async def call(self, call: Call, final: bool = False) -> Outcome:
         cluster, targets, is_read = self._cluster, self._cluster.targets(), call.f == "read"
-        skipped, until_ns = self._detours.get(is_read, (0, 0))
+        skipped, until_ns = self._fallbacks.get(is_read, (0, 0))
         if cluster.now_ns() > until_ns:
             skipped = 0
         self.node = targets[(self._index + skipped) % len(targets)]
         outcome = await super().call(call, final)
         if outcome.refused or (skipped and self.outage):
-            self._detours[is_read] = skipped + 1, cluster.now_ns() + DETOUR_NS
+            self._fallbacks[is_read] = skipped + 1, cluster.now_ns() + FALLBACK_NS
         if outcome.error not in (None, MISMATCH):
             await asyncio.sleep(cluster.retry_s)
         return outcome

@@ -60,7 +60,7 @@ class SqlCluster(ClientCluster):
         self.after_kill.enter_context(unwinding())
         self.after_kill.callback(self.table.drop)
         self.table.create()
-        with self.table.trying("use the new table", self.isolation) as session:
+        with self.table.session_to("use the new table", self.isolation) as session:
             for write in (True, False):
                 session.transact(self.workload.probe(write).value)
         clients = self.options.clients
@@ -147,7 +147,7 @@ class SqlCluster(ClientCluster):
 def _ask(table: Table, isolation: str | None) -> tuple[str, str]:
     """Return the database's version, and the level at which it will run the transactions."""
     dialect = table.address.dialect
-    with table.trying("read the version and the isolation level") as session:
+    with table.session_to("read the version and the isolation level") as session:
         version = session.execute(dialect.version_query)[0][0]
         with session.cursor() as cursor:
             reported = dialect.isolation(cursor, isolation or "").lower().replace(" ", "-")

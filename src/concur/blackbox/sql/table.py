@@ -36,7 +36,7 @@ class Table:
             session.close(max(until_s - time.monotonic(), 0))
 
     @contextmanager
-    def trying(self, action: str, isolation: str = "") -> Iterator[Session]:
+    def session_to(self, action: str, isolation: str = "") -> Iterator[Session]:
         """Yield a new session, and turn its errors into BadInput about `action`."""
         dialect, where = self.address.dialect, self.address.where
         try:
@@ -51,7 +51,7 @@ class Table:
 
     def create(self) -> None:
         """Create the table. Raises BadInput. Call `drop` afterwards in any case."""
-        with self.trying("create a table") as session:
+        with self.session_to("create a table") as session:
             self.is_left = True  # also if a signal or a lost connection hides the reply
             try:
                 with session.transaction():
@@ -66,7 +66,7 @@ class Table:
         try:
             self.disconnect()
             if self.is_left:
-                with self.trying("drop it") as session, session.transaction():
+                with self.session_to("drop it") as session, session.transaction():
                     session.execute(f"DROP TABLE IF EXISTS {self.name}")
                 self.is_left = False
         except BadInput as error:

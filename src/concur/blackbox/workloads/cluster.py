@@ -54,12 +54,12 @@ class WorkloadCluster(Cluster):
         return self.called[number]
 
     async def write_fresh(self, node: str) -> Receipt | None:
-        with self._borrowed(node, "writer") as session:
+        with self._pooled_session(node, "writer") as session:
             write = await self.workload.write_fresh(session)
         return None if write is None else Receipt(node, [write])
 
     async def read_fresh(self, node: str, receipt: Receipt) -> bool:
-        with self._borrowed(node, "reader") as session:
+        with self._pooled_session(node, "reader") as session:
             for write in receipt.writes[::-1]:
                 if await self.workload.read_fresh(session, write):
                     return True
@@ -98,7 +98,7 @@ class WorkloadCluster(Cluster):
         return verdict
 
     @contextmanager
-    def _borrowed(self, node: str, role: str) -> Iterator[Session]:
+    def _pooled_session(self, node: str, role: str) -> Iterator[Session]:
         """Lend a session outside the load. One that is cancelled in a call is not used again."""
         idle = self._idle[node, role]
         session = idle.pop() if idle else self.session(node)

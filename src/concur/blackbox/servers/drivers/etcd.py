@@ -52,7 +52,7 @@ class Etcd:
         self.write(f"set/{element}", str(element))
 
     def read_set(self) -> list[bytes]:
-        found = self._server("KV/Range", **_below("set"), serializable=self._serializable).kvs
+        found = self._server("KV/Range", **_prefixed("set"), serializable=self._serializable).kvs
         return [kv.value for kv in found]
 
     def increment(self, delta: int) -> None:
@@ -71,7 +71,7 @@ class Etcd:
 
     def dequeue(self) -> Any:
         for _ in range(ATTEMPTS_MAX):
-            if not (found := self._harmless("KV/Range", **_below("queue"), **OLDEST).kvs):
+            if not (found := self._safe_call("KV/Range", **_prefixed("queue"), **OLDEST).kvs):
                 return None
             if self._server("KV/DeleteRange", key=found[0].key).deleted:
                 return found[0].value
@@ -79,7 +79,7 @@ class Etcd:
 
     def acquire(self, name: str, owner: str) -> Any:
         if not self._lease:
-            self._lease = self._harmless("Lease/LeaseGrant", TTL=self._lease_s).ID
+            self._lease = self._safe_call("Lease/LeaseGrant", TTL=self._lease_s).ID
             threading.Thread(target=self._renew, name="concur-lease", daemon=True).start()
         absent = {"key": name.encode(), "target": "CREATE", "create_revision": 0}
         put = {"request_put": {"key": name.encode(), "value": owner.encode(), "lease": self._lease}}
@@ -114,7 +114,7 @@ class Etcd:
             with suppress(Failed, ValueError):  # gRPC raises ValueError once the channel is closed
                 self._server("Lease/LeaseKeepAlive", ID=self._lease)
 
-    def _harmless(self, method: str, **fields: Any) -> Any:
+    def _safe_call(self, method: str, **fields: Any) -> Any:
         """Make a call whose effect, if it has one, no other client can see."""
         try:
             return self._server(method, **fields)
@@ -124,7 +124,7 @@ class Etcd:
     def _snapshot(self, keys: list[bytes]) -> tuple[dict[bytes, bytes], list[dict[str, Any]]]:
         """Return the values of some keys, and the comparisons that hold until one changes."""
         reads = [{"request_range": {"key": k, "serializable": self._serializable}} for k in keys]
-        replies = self._harmless("KV/Txn", success=reads).responses
+        replies = self._safe_call("KV/Txn", success=reads).responses
         found = [kv for reply in replies for kv in reply.response_range.kvs]
         revisions = dict.fromkeys(keys, 0) | {kv.key: kv.mod_revision for kv in found}
         unchanged = [{"key": k, "target": "MOD", "mod_revision": at} for k, at in revisions.items()]
@@ -135,6 +135,6 @@ class Etcd:
         return bool(self._server("KV/Txn", compare=unchanged, success=puts).succeeded)
 
 
-def _below(prefix: str) -> dict[str, Any]:
+def _prefixed(prefix: str) -> dict[str, Any]:
     """Return the range of the keys that begin with `prefix` and a slash."""
     return {"key": f"{prefix}/".encode(), "range_end": f"{prefix}0".encode()}
