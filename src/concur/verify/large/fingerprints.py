@@ -82,7 +82,7 @@ class SystemFingerprints:
         self._budget_mask = packing.budget_mask
         self._budget_bits = packing.budget_mask.bit_length()
         self._of_budget = cache(lambda budget: digest(b"left", tuple(packing.left(budget).items())))
-        actors = zip(packing.shifts, system._locals, strict=True)
+        actors = zip(packing.shifts, system.answers.locals, strict=True)
         self._fields: list[tuple[int, InternTable, list[int], bytes]] = [
             (shift, numbers, [], b"place %d" % actor)
             for actor, (shift, numbers) in enumerate(actors)
@@ -111,7 +111,7 @@ class SystemFingerprints:
             copies = (network >> number * width) & ones
             network ^= copies << number * width
             if number >= len(envelopes):
-                known = self._system._envelopes.values
+                known = self._system.answers.envelopes.values
                 envelopes += [digest(b"envelope", envelope) for envelope in known[len(envelopes) :]]
             total += envelopes[number] * copies
         return total & MASK

@@ -36,7 +36,7 @@ def owner_of(model: Model[Any], fields: Fields, processes: int) -> Callable[[Any
         return lambda state: of(state) % processes
     packing = model.packing
     shifts = (*packing.shifts, packing.observer)
-    numbers = (*model._locals, model._observed)
+    numbers = (*model.answers.locals, model._observed)
 
     def share_of(field: int) -> Callable[[int], int]:
         shift, values = shifts[field], numbers[field].values

@@ -82,7 +82,7 @@ class SystemExchange(Exchange):
 
     def definitions(self, peer: int) -> Any:
         system = self._system
-        every = [*system._locals, system._observed, system._envelopes]
+        every = [*system.answers.locals, system._observed, system.answers.envelopes]
         counts = self._counts.setdefault(peer, [0] * len(every))
         new = [numbers.values[at:] for numbers, at in zip(every, counts, strict=True)]
         if not any(new):
@@ -101,7 +101,8 @@ class SystemExchange(Exchange):
                 self._field(peer, LOCAL_BITS, table, counts=False)
         tables = self._tables[peer]
         *locals, observed, envelopes = definitions
-        for actor, (numbers, shift) in enumerate(zip(system._locals, packing.shifts, strict=True)):
+        actors = zip(system.answers.locals, packing.shifts, strict=True)
+        for actor, (numbers, shift) in enumerate(actors):
             tables[actor] += [numbers.number(value) << shift for value in locals[actor]]
         tables[-1] += [system._observe(value) << packing.observer for value in observed]
         for source, target, message in envelopes:

@@ -48,6 +48,7 @@ class Images:
     ids: Collection[str] = ()
 
     def __post_init__(self) -> None:
+        self._locals, self._envelopes = self.system.answers.locals, self.system.answers.envelopes
         names = [behaviour.name for behaviour in self.system.behaviours]
         self._renamings = [Renaming(each, {*names, *self.ids}) for each in _group(self.generators)]
         self._normal = self._renamings[0]
@@ -60,7 +61,7 @@ class Images:
         self._sources = [[targets.index(at) for at in count] for targets in self._targets]
         order = range(len(self._renamings))
         self._local = cache(self._local_image)
-        self._envelopes: list[dict[int, int]] = [{} for _ in order]
+        self._envelope_images: list[dict[int, int]] = [{} for _ in order]
         self._origins: list[dict[int, int]] = [{} for _ in order]
         self._observed: list[dict[int, int]] = [{} for _ in order]
         self._computed = self._folds = 0
@@ -79,23 +80,23 @@ class Images:
     def _local_image(self, perm: int, actor: int, number: int) -> int:
         if not perm:
             return number
-        value = self._value(self._renamings[perm], actor, self.system._locals[actor][number])
-        return self.system._locals[self._targets[perm][actor]].number(value)
+        value = self._value(self._renamings[perm], actor, self._locals[actor][number])
+        return self._locals[self._targets[perm][actor]].number(value)
 
     def _envelope(self, perm: int, number: int) -> int:
-        known = self._envelopes[perm].get(number)
+        known = self._envelope_images[perm].get(number)
         if known is None:
             answers, targets = self.system.answers, self._targets[perm]
-            source, target, message = self.system._envelopes[number]
+            source, target, message = self._envelopes[number]
             renamed = self._renamings[perm].value(message)
             (known,) = answers.count(targets[source], ((targets[target], renamed),), {})
             other = self._origins[perm].setdefault(known, number)
             if other != number:
                 raise Asymmetric(
                     "two messages that differ only in the order of an `unordered_` field: "
-                    f"{answers.route(*self.system._envelopes[other])} and {message!r}"
+                    f"{answers.route(*self._envelopes[other])} and {message!r}"
                 )
-            self._envelopes[perm][number] = known
+            self._envelope_images[perm][number] = known
         return known
 
     def _history(self, perm: int, number: int) -> int:
@@ -156,15 +157,15 @@ class Images:
             what = "moves"
         else:
             envelope = trigger // packing.width
-            actor = self.system._envelopes[envelope][1]
+            actor = self._envelopes[envelope][1]
             to = self._envelope(perm, envelope) * packing.width
-            what = f"receives {self.system._envelopes[envelope][2]!r}"
+            what = f"receives {self._envelopes[envelope][2]!r}"
         left = key >> LOCAL_BITS << LOCAL_BITS
         image = left | self._local(perm, actor, number)
         mine = [step for _, step, _ in answers.ask(trigger, key)]
         theirs = [step for _, step, _ in answers.ask(to, image)]
         behaviour = self.system.behaviours[actor]
-        state = behaviour.show(self.system._locals[actor][number])
+        state = behaviour.show(self._locals[actor][number])
         self._compare(perm, actor, mine, theirs, f"{what}, in the state {state}")
 
     def _compare(
@@ -189,7 +190,7 @@ class Images:
             )
         one, other = missing[0], found[0]
         if one[0] != other[0]:
-            numbers = self.system._locals[to]
+            numbers = self._locals[to]
             why = self._difference(to, numbers[one[0]], numbers[other[0]])
         elif one[1] != other[1]:
             why = "it sends " + " and ".join(self._routes(one[1])) + ", not "
@@ -201,7 +202,7 @@ class Images:
     def _outcome(self, perm: int, actor: int, step: Step) -> tuple[Any, ...]:
         renaming, targets = self._renamings[perm], self._targets[perm]
         answers, to = self.system.answers, targets[actor]
-        state = self.system._locals[to].number(self._value(renaming, actor, step.state))
+        state = self._locals[to].number(self._value(renaming, actor, step.state))
         sends = ((targets[target], renaming.value(message)) for target, message in step.sends)
         copies = answers.count(to, sends, {})
         events = tuple(renaming.value(event) for event in step.events)
@@ -209,7 +210,7 @@ class Images:
         return state, tuple(sorted(copies.items())), emitted, step.costs
 
     def _routes(self, copies: Iterable[tuple[int, int]]) -> list[str]:
-        return [self.system.answers.route(*self.system._envelopes[at]) for at, _ in copies]
+        return [self.system.answers.route(*self._envelopes[at]) for at, _ in copies]
 
     def _difference(self, actor: int, one: Any, other: Any) -> str:
         if isinstance(one, HostState):
