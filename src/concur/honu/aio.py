@@ -77,33 +77,33 @@ class AsyncWatch:
     """A `Watch` for `async for`. Cancelling a wait loses no change."""
 
     def __init__(self, watch: Watch) -> None:
-        self._watch = watch
+        self._cursor = watch._cursor
 
     @property
     def position(self) -> int:
         """See `Watch`."""
-        return self._watch.position
+        return self._cursor.position
 
     async def poll(self, timeout_s: float | None = 0) -> Change | None:
         """See `Watch.poll`."""
         if timeout_s is not None:
             between("timeout_s", timeout_s, 0, TIMEOUT_S_MAX)
-        watch = self._watch
-        return watch._take() if await _wait(watch._store, watch._fill, timeout_s) else None
+        cursor = self._cursor
+        return cursor.take() if await _wait(cursor.store, cursor.fill, timeout_s) else None
 
     def close(self) -> None:
         """See `Watch.close`."""
-        self._watch.close()
+        self._cursor.close()
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Change:
         try:
-            await _wait(self._watch._store, self._watch._fill, None)
+            await _wait(self._cursor.store, self._cursor.fill, None)
         except Closed:
             raise StopAsyncIteration from None
-        return self._watch._take()
+        return self._cursor.take()
 
 
 class AsyncNamespace:

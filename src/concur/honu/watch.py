@@ -47,12 +47,44 @@ class Watch:
     """The changes under a prefix, in order, for one consumer. `Namespace.watch` creates it.
 
     Iteration waits for each change, and ends when the watch or the database is closed.
-
-    Attributes
-    ----------
-    position : int
-        The position up to which changes have been returned, or skipped for their prefix.
     """
+
+    def __init__(self, store: Access, prefix: bytes, after: int | None) -> None:
+        self._cursor = Cursor(store, prefix, after)
+
+    @property
+    def position(self) -> int:
+        """The position up to which changes have been returned, or skipped for their prefix."""
+        return self._cursor.position
+
+    def poll(self, timeout_s: float | None = 0) -> Change | None:
+        """Return the next change, or None if there is none within `timeout_s` (None: no limit).
+
+        Raises FeedTruncated if the feed has dropped changes that this watch has not read, and
+        Closed if the watch or the database is closed.
+        """
+        if timeout_s is not None:
+            between("timeout_s", timeout_s, 0, TIMEOUT_S_MAX)
+        cursor = self._cursor
+        return cursor.take() if cursor.store.wait(cursor.fill, timeout_s) else None
+
+    def close(self) -> None:
+        """End the iteration, from any thread. A watch holds no resources, so this is optional."""
+        self._cursor.close()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Change:
+        try:
+            self._cursor.store.wait(self._cursor.fill, None)
+        except Closed:
+            raise StopIteration from None
+        return self._cursor.take()
+
+
+class Cursor:
+    """Reads the feed for a blocking or an asyncio watch, which waits on `store` for `fill`."""
 
     def __init__(self, store: Access, prefix: bytes, after: int | None) -> None:
         def start(records: Records) -> tuple[int, int, int]:
@@ -63,44 +95,23 @@ class Watch:
         if after is not None:
             whole("after", after, 0, 2**63)
         self._scanned, self.position, self._origin = store.read(start)
-        self._store = store
+        self.store = store
         self._prefix = prefix
         self._page: deque[Change] = deque()
         self._closed = False
-        self._lock = threading.Lock()  # a cancelled asyncio wait may still be in `_fill`
-
-    def poll(self, timeout_s: float | None = 0) -> Change | None:
-        """Return the next change, or None if there is none within `timeout_s` (None: no limit).
-
-        Raises FeedTruncated if the feed has dropped changes that this watch has not read, and
-        Closed if the watch or the database is closed.
-        """
-        if timeout_s is not None:
-            between("timeout_s", timeout_s, 0, TIMEOUT_S_MAX)
-        return self._take() if self._store.wait(self._fill, timeout_s) else None
+        self._lock = threading.Lock()  # a cancelled asyncio wait may still be in `fill`
 
     def close(self) -> None:
-        """End the iteration, from any thread. A watch holds no resources, so this is optional."""
         self._closed = True
-        self._store.notify()
+        self.store.notify()
 
-    def __iter__(self) -> Self:
-        return self
-
-    def __next__(self) -> Change:
-        try:
-            self._store.wait(self._fill, None)
-        except Closed:
-            raise StopIteration from None
-        return self._take()
-
-    def _fill(self) -> bool:
+    def fill(self) -> bool:
         """Read the feed until a change matches or the feed ends. Return whether one is ready."""
         if self._closed:
             raise Closed("the watch is closed")
         with self._lock:
             while not self._page:
-                changes, positions = self._store.read(self._read_page)
+                changes, positions = self.store.read(self._read_page)
                 if changes:
                     self._scanned = changes[-1].position
                 if matching := [
@@ -132,6 +143,7 @@ class Watch:
                 f"and go on from {positions.of(records.head)}"
             ) from None
 
-    def _take(self) -> Change:
+    def take(self) -> Change:
+        """Return the change that `fill` has found."""
         self.position = self._page[0].position
         return self._page.popleft()
