@@ -251,10 +251,14 @@ class Server:
     # --- storage ----------------------------------------------------------------------------------
 
     @property
+    def store_directory(self) -> Path:
+        return self.config.path(self.config.directory)
+
+    @property
     def _storage(self) -> "tuple[Path, Identity, dict[str, type[Node[Any]]], Machine[Any, Any]]":
         kinds = {id: role.node for id, role in self.roles}
-        directory = self.config.path(self.config.directory)
-        return directory, self.identity, kinds, stored_machine(self.protocol, self.machine)
+        machine = stored_machine(self.protocol, self.machine)
+        return self.store_directory, self.identity, kinds, machine
 
     def _capacities(self) -> list[Capacity]:
         return [each.capacity for each in self._first.groups.values()]
@@ -268,14 +272,24 @@ class Server:
             known = ", ".join(filter(None, self.groups)) or "[groups] in the configuration"
             raise BadInput(f"group {group!r}: expected {known}")
         check_security(self.config)
-        if not group and (self._storage[0] / seed.FILE).exists():
-            raise BadInput(f"{self._storage[0]}: was restored from a backup; start without --init")
+        if not group and (self.store_directory / seed.FILE).exists():
+            raise BadInput(
+                f"{self.store_directory}: was restored from a backup; start without --init"
+            )
         for server in self.groups.values() if group is None else (self.groups[group],):
             check_founders(server.config, "read_replicas")
             Store.make(*server._storage)
         if not group:
             self.directory.load(self.directory.stored)
-            book.write(Disk(self._storage[0]), self.directory.stored)
+            book.write(Disk(self.store_directory), self.directory.stored)
+
+    def make_founding_stores(self) -> None:
+        """Create the storage of a founding node. That of the first group commits, so it is last."""
+        for other in self.others:
+            disk = Disk(other.store_directory)
+            if not disk.directory.exists() or startup.is_empty(disk):
+                Store.make(*other._storage)
+        Store.make(*self._storage)
 
     # --- start and stop ---------------------------------------------------------------------------
 
@@ -284,7 +298,7 @@ class Server:
 
         A node without usable storage may first have to wait for others (`waiting`), for any time.
         """
-        self._opened, self.has_run = AsyncExitStack(), has_run(Disk(self._storage[0]))
+        self._opened, self.has_run = AsyncExitStack(), has_run(Disk(self.store_directory))
         try:
             await self._start()
         except BaseException as error:

@@ -131,7 +131,7 @@ async def prepare(server: "Server") -> Arrival | None:
     server.load_book(stored)
     await agreement.settle(server, [g.agreement for g in server.groups.values()], member, founds)
     if founds:
-        _create_storage(server)
+        server.make_founding_stores()
     arrival = Arrival(member.incarnation) if member and action is Action.REFILL else None
     server.seed = await seed.obtain(server, disk, arrival is not None)
     if arrival or not (disk.directory / layout.IDENTITY).exists():
@@ -231,19 +231,10 @@ async def _with_later_move(server: "Server", stored: Stored) -> Stored:
     return stored
 
 
-def _create_storage(server: "Server") -> None:
-    """Create the storage of a founding node. That of the first group commits, so it is last."""
-    for other in server.others:
-        disk = Disk(other._storage[0])
-        if not disk.directory.exists() or is_empty(disk):
-            Store.make(*other._storage)
-    Store.make(*server._storage)
-
-
 def _peers_can_repair(server: "Server") -> bool:
     """Return whether the node has peers, and they last ran a release that sends copies."""
     with suppress(Damaged, OSError):
-        if len(server.nodes) > 1 and (known := releases.read(Disk(server._storage[0]))):
+        if len(server.nodes) > 1 and (known := releases.read(Disk(server.store_directory))):
             return known.level(server.nodes) >= QUOTAS
     return False
 
@@ -255,13 +246,13 @@ def _situation(server: "Server", storage: Storage) -> Situation:
 
 def open_store(server: "Server") -> Store:
     """Open the storage of one group. Raises Outdated or Damaged if it is unusable, or BadInput."""
-    situation, storage = _situation(server, Storage.INTACT), server._storage
+    situation = _situation(server, Storage.INTACT)
     with suppress(FileNotFoundError, NotADirectoryError):
-        _read_verdict(Disk(storage[0]), situation)
+        _read_verdict(Disk(server.store_directory), situation)
     if situation.problem:
         raise situation.problem
     durable, repair = server.protocol.tags.durable, _peers_can_repair(server)
-    store = Store.open(*storage, durable=durable, vet=lineage.vet, repair=repair)
+    store = Store.open(*server._storage, durable=durable, vet=lineage.vet, repair=repair)
     for damage in store.damage:
         log.error("%s: %s; %s keeps its vote, and fetches what it has lost",
                   store.disk, damage, server.config.node)  # fmt: skip
@@ -284,7 +275,7 @@ async def obtain_store(first: "Server", server: "Server", arrival: Arrival | Non
         return _open_wiped(server, arrival.incarnation)
     if server is first and first.rollback and first.rollback.paused:
         standby = Standby(first, _situation(server, Storage.PAUSED), first.rollback.paused)
-        await standby.run(Disk(server._storage[0]))
+        await standby.run(Disk(server.store_directory))
     try:
         return open_store(server)
     except (Outdated, Damaged) as error:
@@ -299,7 +290,7 @@ async def obtain_store(first: "Server", server: "Server", arrival: Arrival | Non
 
 async def _await_refill(first: "Server", server: "Server", problem: Outdated | Damaged) -> int:
     """Wait until the peers can replace unusable storage; return its last incarnation there."""
-    is_stale, disk = isinstance(problem, Outdated), Disk(server._storage[0])
+    is_stale, disk = isinstance(problem, Outdated), Disk(server.store_directory)
     situation = _situation(server, Storage.STALE if is_stale else Storage.DAMAGED)
     situation.problem = problem
     has_files = not isinstance(problem, Missing) and _has_files(disk)
