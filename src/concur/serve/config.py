@@ -219,7 +219,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
         """The nodes that are replicas, including spares."""
         if all(map(is_numbered, self.nodes)):
             return in_order(self.nodes)
-        return replicas_among(self.nodes, self._protocol())
+        return replicas_among(self.nodes, configured_protocol(self))
 
     @property
     def founders(self) -> tuple[str, ...]:
@@ -240,19 +240,21 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True):
 
         It has no `staleness_s`, which applies only to the clients that ask for local reads.
         """
-        made = self._protocol()
+        made = configured_protocol(self)
         if not self.join:  # otherwise the size is not known yet
             made.validate(self.members or len(self.replicas))
         made = without_local_reads(made)
         runs_on_tcp(made)
         return made
 
-    def _protocol(self) -> Protocol:
-        kind = protocol_named(self.protocol)
-        given = {k: tuple(v) if isinstance(v, list) else v for k, v in self.parameters.items()}
-        plain = {k: v for k, v in given.items() if "__" not in k}
-        made = kind(**{**kind.cluster_defaults, **plain})
-        return made.set_params(**{k: v for k, v in given.items() if "__" in k})
+
+def configured_protocol(config: NodeConfig) -> Protocol:
+    """Return the protocol with the given parameters, which are not validated or adjusted."""
+    kind = protocol_named(config.protocol)
+    given = {k: tuple(v) if isinstance(v, list) else v for k, v in config.parameters.items()}
+    plain = {k: v for k, v in given.items() if "__" not in k}
+    made = kind(**{**kind.cluster_defaults, **plain})
+    return made.set_params(**{k: v for k, v in given.items() if "__" in k})
 
 
 def read_secret(path: Path) -> str:
@@ -578,7 +580,7 @@ def _check_names(config: NodeConfig, where: str) -> None:
         check_name(name, f"{where}: node")
     if all(map(is_numbered, config.nodes)):
         return
-    protocol, replicas = config._protocol(), config.replicas
+    protocol, replicas = configured_protocol(config), config.replicas
     for name in replicas:
         check_replica(name, protocol, replicas)
     if not replicas:
@@ -664,7 +666,9 @@ def _check_roles(config: NodeConfig, where: str) -> int:
     """Return the number of read replicas. Raises BadInput unless the roles suit the nodes."""
     if config.parameters.keys().isdisjoint(ROLE_PARAMETERS):
         return 0
-    protocol = config._protocol().validate(NODES_MAX) if config.join else config.make_protocol()
+    protocol = (
+        configured_protocol(config).validate(NODES_MAX) if config.join else config.make_protocol()
+    )
     witnesses, readers = protocol.witness_ids, protocol.read_replica_ids
     if config.node in witnesses and (config.listen.redis or config.listen.etcd):
         raise BadInput(f"{where}: {config.node} is a witness, expected no Redis or etcd listener")
@@ -696,7 +700,7 @@ def _check_members(config: NodeConfig, where: str) -> None:
     members, nodes = config.members, len(config.replicas)
     if members is not None and not 1 <= members <= nodes:
         raise BadInput(f"{where}: members {members}, expected 1 to {nodes}, the number of nodes")
-    if members not in (None, nodes - readers) and not config._protocol().tags.membership:
+    if members not in (None, nodes - readers) and not configured_protocol(config).tags.membership:
         raise BadInput(
             f"{where}: members {members} of {nodes} nodes, but {config.protocol} never changes its "
             f"members: expected all{' but the read replicas' if readers else ''}"

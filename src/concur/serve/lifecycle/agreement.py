@@ -27,7 +27,7 @@ from concur.messages import decode, encode
 from concur.net.frames import Hello
 from concur.net.query import NoAnswer
 from concur.serve.backup.seed import check_protocol
-from concur.serve.config import check
+from concur.serve.config import check, configured_protocol
 from concur.serve.interfaces import Member, Starting
 from concur.serve.lifecycle import cluster_id, releases
 from concur.serve.lifecycle.cluster_id import Record
@@ -300,7 +300,7 @@ class Agreement(Service):
         if report.records:  # it has been upgraded since it connected
             return ""
         config = self.server.config
-        holder = replace(config, parameters=report.parameters)._protocol()
+        holder = configured_protocol(replace(config, parameters=report.parameters))
         assumed = {name: holder.get_params()[name] for name in hook(holder, "lease_params")()}
         return difference(report.node, assumed, config.node, self.server.protocol.get_params())
 

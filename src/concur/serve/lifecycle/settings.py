@@ -15,7 +15,7 @@ from concur._internal.hooks import hook
 from concur.core.base import Protocol
 from concur.core.features import DOMAINS, FIRST
 from concur.errors import BadInput
-from concur.serve.config import NodeConfig
+from concur.serve.config import NodeConfig, configured_protocol
 
 Values = Mapping[str, Any]
 
@@ -126,9 +126,9 @@ def configured(config: NodeConfig, values: Values) -> NodeConfig:
 
     It names no default unless `config` did, because an older client may not know that parameter.
     """
-    wrong = changes(Settings.of(config._protocol()).values, values)
+    wrong = changes(Settings.of(configured_protocol(config)).values, values)
     bare = replace(
         config, parameters={k: v for k, v in config.parameters.items() if k not in wrong}
     )
-    needed = changes(Settings.of(bare._protocol()).values, values)
+    needed = changes(Settings.of(configured_protocol(bare)).values, values)
     return replace(config, parameters=bare.parameters | needed)

@@ -32,7 +32,7 @@ from concur.parts.membership import leader_candidates
 from concur.parts.roles import without_local_reads
 from concur.serve.backup import seed
 from concur.serve.backup.file import Backup
-from concur.serve.config import NODES_MAX, NodeConfig, read
+from concur.serve.config import NODES_MAX, NodeConfig, configured_protocol, read
 from concur.serve.lifecycle.agreement import how_to_change
 from concur.serve.lifecycle.preflight import check_etcd
 from concur.serve.lifecycle.settings import Settings
@@ -125,7 +125,7 @@ def _check_parameters(
 ) -> None:
     """Raise BadInput if an `explicit` parameter differs from that of an existing node."""
     for name, value in explicit.items():
-        if (before := existing._protocol().get_params()[name]) != value:
+        if (before := configured_protocol(existing).get_params()[name]) != value:
             is_fixed = name in Settings.of(protocol).values
             how = how_to_change(protocol, {name}) if is_fixed else "edit each node.toml"
             raise BadInput(

@@ -39,7 +39,7 @@ from concur.net.names import Name
 from concur.net.query import Denied, NoAnswer, query
 from concur.net.tls import client_context, verifying_context
 from concur.protocols import as_protocol
-from concur.serve.config import NodeConfig, check_address, read_any
+from concur.serve.config import NodeConfig, check_address, configured_protocol, read_any
 from concur.serve.lifecycle.cluster_id import Record, seed_of
 from concur.serve.lifecycle.conditions import Copy
 from concur.serve.lifecycle.settings import Basis, Settings, changes, configured, difference
@@ -192,7 +192,7 @@ class Report(msgspec.Struct, frozen=True):
             return None
         if not self.records and not config.group and self.protocol == config.protocol:
             with suppress(BadInput):
-                theirs = replace(config, parameters=self.parameters)._protocol()
+                theirs = configured_protocol(replace(config, parameters=self.parameters))
                 found = Settings.of(theirs, len(self.book.founders))
                 return Record("legacy", self.book.id, settings=replace(found, basis=Basis.RUNNING))
         return self.records.get(config.group)
@@ -362,7 +362,8 @@ def describe(
     return Configured(
         config.cluster, config.protocol, config.machine, config.nodes, config.parameters,
         founders=config.founders, path=str(found.absolute()),
-        is_unconfirmed=":" in config.protocol or bool(Settings.of(config._protocol()).values),
+        is_unconfirmed=":" in config.protocol
+        or bool(Settings.of(configured_protocol(config)).values),
     )  # fmt: skip
 
 
