@@ -1,6 +1,8 @@
 """Files and cluster storage written by a release keep opening. Never regenerate `data/`."""
 
+import json
 import re
+import shutil
 import socket
 import tarfile
 from contextlib import ExitStack
@@ -10,11 +12,14 @@ import pytest
 import redis
 
 from concur import embed, honu
+from concur.blackbox import Servers
 from concur.crdts import Counter
+from concur.serve import config
 from tests.cli.clusters import up
 from tests.cli.helpers import concur
 from tests.compat.bank import Bank
 from tests.honu.helpers import ENGINES
+from tests.polling import until
 
 DATA = Path(__file__).with_name("data")
 
@@ -34,6 +39,19 @@ def test_a_counterexample_is_still_replayed():
     done = concur("replay", str(DATA / "counterexample.json"))
     assert done.exit_code == 0, done.output
     assert "BROKEN agreement" in done.stdout
+
+
+def test_a_system_file_is_still_read():
+    system = Servers(DATA / "system-1.toml")._file
+    assert (system.workload, system.translate, system.stop_signal) == ("set", ("peer",), "SIGINT")
+    assert (system.values, system.of_first().values) == ({"role": "replica"}, {"role": "primary"})
+
+
+def test_a_node_file_with_users_is_still_read(tmp_path):
+    for name in ("peers", "app", "probe"):
+        (tmp_path / f"{name}.password").write_text(f"secret of {name}")
+    users = config.read(shutil.copy(DATA / "node-users.toml", tmp_path), node="r1").users
+    assert {name: user.role for name, user in users.items()} == {"app": "write", "probe": "monitor"}
 
 
 def unpacked(name, folder):
@@ -124,3 +142,31 @@ def test_an_embedded_node_of_0_2_opens_whole(tmp_path):
         assert node.dict("config")["limits"] == {"sizes": [1, 2.5, None]}
         assert (node.counter("starts").add(0), node.queue("jobs").size()) == (41, 1)
         assert node["bank"].deposit("ann", 0) == 5
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("processes")
+def test_a_cluster_of_0_5_opens_whole(tmp_path):
+    """Its snapshots were written in slices, and split the hash and the list into frames."""
+    directory = unpacked("0.5.0-raft.tar.xz", tmp_path)
+    with (
+        up("raft", "--dir", str(directory), "--new-ports") as cluster,
+        redis.Redis("127.0.0.1", cluster.port) as client,
+    ):
+        assert client.hgetall("hash") == {b"f%d" % i: b"v" * 1000 for i in range(300)}
+        assert client.lrange("list", 0, -1) == [b"%01000d" % i for i in range(300)]
+        assert client.mget("before", "after") == [b"snapshot"] * 2
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("processes")
+def test_a_cluster_with_failure_domains_opens_whole(tmp_path):
+    directory = unpacked("0.5.0-dynamo.tar.xz", tmp_path)
+    with (
+        up("dynamo", "--replicas", "4", "--dir", str(directory), "--new-ports") as cluster,
+        redis.Redis("127.0.0.1", cluster.port) as client,
+    ):
+        # With sloppy quorums, a read can miss a write until the owners are connected.
+        until(lambda: all(client.get(f"k{i}") == b"v%d" % i for i in range(40)))
+        nodes = json.loads(concur("status", "--dir", str(directory), "--json").stdout)["nodes"]
+    assert [(node["used_feature_level"], node["alarms"]) for node in nodes] == [(5, [])] * 4
