@@ -4,21 +4,22 @@ These checks run no nodes.
 """
 
 import ast
+import inspect
 import pickle
+import sys
 import typing
 from collections.abc import Iterator
 from typing import Any
 
 import msgspec
 
-from concur.core.base import Parameter, Role, Tags
+from concur.core.base import Parameter, Protocol, Role, Tags
 from concur.core.node import Node
 from concur.effects import Invoke
 from concur.errors import BadInput
 from concur.machines import all_machines
-from concur.messages import Codec, check_message
+from concur.messages import Codec, Message, check_message
 from concur.parts.membership import OPERATOR, ChangeMembers
-from concur.testing.checks.sources import sources_of
 from concur.testing.checks.subject import Subject
 
 COSTS = ("server", "client", "switch", "memory")
@@ -257,13 +258,10 @@ def messages_are_declared_right(subject: Subject) -> None:
 
 
 def imports_bring_in_no_hidden_inputs(subject: Subject) -> None:
-    """The protocol's modules, and its own that they import, use no clock, randomness or I/O."""
-    for module, tree, importer in sources_of(subject.protocol):
-        where = f"{module} (imported by {importer})" if importer else module
-        for line, what, fix in _offences(module, tree):
-            if importer:
-                fix += f"; if no node uses {module}, do not import it in {importer}"
-            subject.fail(f"{where}, line {line}: {what}", fix)
+    """The modules of the protocol and its nodes use no clock, randomness, disk or socket."""
+    for module, source in _sources(subject.protocol):
+        for line, what, fix in _offences(module, source):
+            subject.fail(f"{module}, line {line}: {what}", fix)
 
 
 # --- helpers --------------------------------------------------------------------------------------
@@ -299,7 +297,34 @@ def _wrong_values(declared: Parameter) -> Iterator[Any]:
         yield object()
 
 
-def _offences(module: str, tree: ast.Module) -> Iterator[tuple[int, str, str]]:
+def _sources(protocol: Protocol) -> Iterator[tuple[str, str]]:
+    """Yield the name and source of each module that defines the protocol, except Concur's core."""
+    classes: list[type] = [type(protocol)]
+    classes += [role.node for role in protocol.roles()]
+    classes += [kind for kind in protocol.messages() if issubclass(kind, Message)]
+    core = (
+        "concur.core.base",
+        "concur.core.node",
+        "concur.messages",
+        "concur.parts",
+        "builtins",
+        "typing",
+    )
+    seen = set()
+    for one in classes:
+        for base in one.__mro__:
+            name = base.__module__
+            if name in seen or name.startswith(core) or name not in sys.modules:
+                continue
+            seen.add(name)
+            try:
+                yield name, inspect.getsource(sys.modules[name])
+            except (OSError, TypeError):
+                continue  # defined interactively, so there is no source file
+
+
+def _offences(module: str, source: str) -> Iterator[tuple[int, str, str]]:
+    tree = ast.parse(source)
     advice = "use the node's now, uptime, jitter or choose, a timer, an event or a parameter"
     testing = module.startswith(("tests.", "test_")) or ".tests." in module
     for node in ast.walk(tree):
