@@ -7,6 +7,12 @@ the same traces.
 
 Only the event queue, the field slots and the spans have a `.pyx`, for what Python cannot express.
 Protocols are never compiled.
+
+Each module adds CPU-seconds to every installation. Compile one only if that saves at least 1 % of
+the instructions of a benchmark, or if another compiled module needs its C types. To measure, count
+the instructions of a fixed load with `valgrind --tool=callgrind`, without start-up: once as built,
+and once with the module removed from `IN_USE`, together with the modules that cimport it. For
+servers, use those of `tests/lifecycle/clusters.py`, which run on virtual time.
 """
 
 import os

@@ -1,1 +1,0 @@
-# No C types: anybody may derive a property of their own.
