@@ -72,7 +72,8 @@ def copy_for_cython(module: str, folder: Path) -> Path:
     types = COMPILED["MODULES"][module]
     copy = folder.joinpath(*module.split(".")).with_suffix(".py")
     copy.parent.mkdir(parents=True, exist_ok=True)
-    copy.with_name("__init__.py").touch()
+    for package in copy.relative_to(folder).parents[:-1]:
+        (folder / package / "__init__.py").touch()  # Cython derives the module's name from these
     shutil.copy(types, copy.with_suffix(".pxd"))
     if types.with_suffix(".pyx").exists():
         return shutil.copy(types.with_suffix(".pyx"), copy.with_suffix(".pyx"))

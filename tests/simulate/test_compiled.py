@@ -1,6 +1,7 @@
 """Compiled modules behave as their sources do, and are used only while they match them."""
 
 import copy
+import importlib
 import os
 import pickle
 import runpy
@@ -80,6 +81,14 @@ def test_after_an_edit_or_on_request_the_sources_run(tmp_path: Path) -> None:
 @pytest.mark.parametrize("module", scaled(SAMPLE, compiled.MODULES))
 def test_any_module_may_be_imported_first(module: str) -> None:
     python("-c", f"import {module}")
+
+
+@needs_compiled
+def test_compiled_classes_name_a_module_that_exists() -> None:
+    for name in compiled.MODULES:
+        for member in vars(importlib.import_module(name)).values():
+            if isinstance(member, type):
+                assert member.__module__ in sys.modules, member
 
 
 @pytest.mark.parametrize("kind", [EventQueue, PureEventQueue], ids=["in use", "pure"])
