@@ -36,8 +36,8 @@ def output(kind: str, code: str, folder: str) -> str:
     else:
         program = Path(sys.executable).with_name("concur")
         command = ["sh", "-ec", code.replace("concur ", f"{program} ", 1)]
-    wide = os.environ | {"COLUMNS": "100"}
-    done = subprocess.run(command, cwd=folder, env=wide, text=True, capture_output=True, check=True)
+    env = os.environ | {"COLUMNS": "80"}  # as in a pipe
+    done = subprocess.run(command, cwd=folder, env=env, text=True, capture_output=True, check=True)
     lines = [line.rstrip() for line in done.stdout.splitlines()]
     if len(lines) > LINES_MAX:
         lines = [*lines[: LINES_MAX - 6], "...", *lines[-5:]]

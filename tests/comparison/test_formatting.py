@@ -1,8 +1,10 @@
 """Names and spreads that fit tables and charts."""
 
+import re
+
 import pytest
 
-from concur.cli.comparison_table import print_comparison
+from concur.cli.comparison_table import print_comparison, print_table
 from concur.comparison.findings import findings
 from concur.comparison.formatting import numbered, spread
 from concur.comparison.results import Row
@@ -67,3 +69,17 @@ def test_two_dozen_configurations_fit_the_terminal(
     assert max(map(len, lines)) <= columns
     assert "multi-paxos #24: batch_max=24" in lines
     assert sum(line.rstrip().endswith("linearizable") for line in lines) == 24
+
+
+@pytest.mark.parametrize(("show", "stream"), [(print_comparison, "out"), (print_table, "err")])
+def test_a_narrow_table_names_the_least_width_that_shows_every_metric(
+    show, stream, monkeypatch, capsys
+):
+    def width_asked_for(columns):
+        monkeypatch.setenv("COLUMNS", str(columns))
+        show(comparison(configurations(2)))
+        return re.findall(r"set COLUMNS=(\d+)", getattr(capsys.readouterr(), stream))
+
+    (width,) = width_asked_for(80)
+    assert width_asked_for(int(width) - 1) == [width]
+    assert width_asked_for(width) == []

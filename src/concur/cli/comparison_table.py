@@ -7,7 +7,7 @@ from rich.cells import cell_len
 from rich.console import Console
 from rich.text import Text
 
-from concur.cli.terminal import out, printable
+from concur.cli.terminal import err, out, printable
 from concur.comparison import conditions
 from concur.comparison.bills import bill_tables
 from concur.comparison.candidates import EXHIBIT, NO_LOG, WEAKER
@@ -71,7 +71,9 @@ def print_comparison(found: Results, details: bool = True) -> None:
     for line in (*conditions.round_trips(given.network), *conditions.placements(found) * details):
         _paragraph(console, line)
     console.print(end="\n" * details)
-    _tables(console, found, details)
+    if omitted := _metrics(console, found, spreads=details):
+        _paragraph(console, omitted, "dim")
+    _other_tables(console, found, details)
     _sweeps(console, found)
     console.print()
     notes = [f"{name}: {changed}" for name, changed in legend.items()]
@@ -94,15 +96,16 @@ def print_table(found: Results) -> None:
     """Print only the metrics, and the losses and the bills if there are any."""
     found, legend = numbered(found)
     console = out()
-    _tables(console, found, details=False, spreads=True)
+    if omitted := _metrics(console, found, spreads=True):
+        _paragraph(err(), omitted, "dim")  # a script may parse stdout
+    _other_tables(console, found, details=False)
     for name, changed in legend.items():
         _paragraph(console, f"{name}: {changed}", "dim")
     for line in found.left_out:
         _paragraph(console, f"Not injected: {line}", "dim")
 
 
-def _tables(console: Console, found: Results, details: bool, spreads: bool = False) -> None:
-    _metrics(console, found, spreads or details)
+def _other_tables(console: Console, found: Results, details: bool) -> None:
     for table in guarantee_tables(found):
         _wide_table(console, table.headings, table.lines)
     titled = failure_tables(found)
@@ -136,7 +139,8 @@ def _skipped(skipped: dict[str, str], width: int) -> str:
     return line
 
 
-def _metrics(console: Console, found: Results, spreads: bool = True) -> None:
+def _metrics(console: Console, found: Results, spreads: bool) -> str:
+    """Print the metrics that fit the console. Return a note on the others, or ""."""
     rows = found.rows
 
     def two_lines(heading: str, cells: Sequence[tuple[Cell, str]]) -> Column:
@@ -180,6 +184,12 @@ def _metrics(console: Console, found: Results, spreads: bool = True) -> None:
     if "write_latency_ms_p50" not in chosen:  # both or neither
         chosen.pop("read_latency_ms_p50", None)
     _table(console, [first, *(chosen[name] for name in COLUMNS if name in chosen), last])
+    if len(chosen) == len(ranked):
+        return ""
+    width = sum(_width(console, each) + len(GAP) for each in (first, *map(metric, ranked)))
+    width += _width(console, last)
+    omitted = f"{len(ranked) - len(chosen)} of {len(ranked)} metrics"
+    return f"Too narrow for {omitted}: set COLUMNS={width}, or use --json."
 
 
 def _history(row: Row) -> Cell:
