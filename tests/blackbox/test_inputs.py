@@ -1,6 +1,10 @@
 """System files, options, the plan of faults, and the command line."""
 
 import json
+import socket
+import threading
+from functools import partial
+from http.server import HTTPServer, SimpleHTTPRequestHandler
 from pathlib import Path
 
 import pytest
@@ -45,6 +49,31 @@ def test_a_mistake_in_a_file_is_reported_before_anything_runs(key, value, error,
     (file := tmp_path / "s.toml").write_text("\n".join(map(" = ".join, table.items())))
     with pytest.raises(BadInput, match=f"^system file .*{error}"):
         Servers(file)
+
+
+def test_a_server_that_is_not_executable_is_told_from_a_missing_one(tmp_path):
+    (tmp_path / "server").touch(0o644)
+    (file := tmp_path / "s.toml").write_text("command = './server'\nclient = 'redis'")
+    with pytest.raises(BadInput, match=r"server: not executable; run chmod \+x .*server"):
+        Servers(file)
+
+
+@pytest.mark.parametrize("name", ["redis", "redis-everysec", "etcd-lock"])
+def test_a_missing_server_names_its_package(name, tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(BadInput, match=r"not found, .*; install .*(redis|etcd)-server"):
+        Servers(name)
+
+
+@pytest.mark.xdist_group("processes")
+def test_a_missing_python_package_gets_its_install_command(tmp_path, monkeypatch):
+    (tmp_path / "pysyncobj.py").write_text("raise ImportError('absent')")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    result = concur_test("pysyncobj", "--store", tmp_path / "store", "--node-count=2")
+    assert result.exit_code == 3
+    assert "pip install pysyncobj" in result.output
+    assert "Traceback" not in result.output
+    assert "{here}" not in result.output
 
 
 def test_only_placeholders_are_replaced():
@@ -112,6 +141,18 @@ def test_the_file_and_the_client_of_the_guide_are_accepted(tmp_path):
         (tmp_path / name).write_text(blocks("guides/test-servers.md", language)[0])
     (tmp_path / "server").touch(0o755)
     assert Servers(tmp_path / "system.toml").defaults["nemesis"] == ("partition", "kill")
+
+
+def test_the_client_of_the_guide_ignores_a_proxy(tmp_path, monkeypatch):
+    (tmp_path / "key").write_text("value")
+    handler = partial(SimpleHTTPRequestHandler, directory=tmp_path)
+    with socket.socket() as proxy, HTTPServer(("127.0.0.1", 0), handler) as server:
+        proxy.bind(("127.0.0.1", 0))  # it does not listen, and so refuses connections
+        monkeypatch.setenv("http_proxy", f"http://127.0.0.1:{proxy.getsockname()[1]}")
+        monkeypatch.setenv("no_proxy", "")
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        exec(blocks("guides/test-servers.md", "python")[0], names := {})
+        assert names["Client"](*server.server_address).read("key") == b"value"
 
 
 def test_print_notes_that_other_options_have_no_effect():

@@ -100,8 +100,9 @@ def _request_rate(cluster: Cluster, operations: Sequence[Operation]) -> tuple[fl
     notes = []
     if cluster.keeps_rate and sent + 20 < 0.8 * (due := options.rate * load_s):
         notes.append(
-            f"Clients sent {sent:,} of about {due:,.0f} requests, since each waits for its "
-            "reply. If the runner keeps up, a higher concurrency sends more."
+            f"Clients sent {sent:,} requests before the final reads. The rate asks for about "
+            f"{due:,.0f}, but each client waits for its reply. If the runner keeps up, a higher "
+            "concurrency sends more."
         )
     return sent / load_s, notes
 

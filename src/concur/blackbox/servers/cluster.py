@@ -16,6 +16,8 @@ from concur.blackbox.workloads import Workload
 from concur.errors import BadInput
 from concur.serve.local.ports import free_ports
 
+SHIPPED_FOLDER = Path(__file__).parent / "systems"
+
 
 class ServerCluster(ClientCluster):
     isolates = True
@@ -31,7 +33,7 @@ class ServerCluster(ClientCluster):
     ) -> None:
         timeouts = Timeouts(file.timeout_s, file.connect_timeout_s, file.start_timeout_s)
         super().__init__(options, directory, workload, timeouts)
-        self.file, self.client_class = file, client
+        self.file, self.client_class, self._here = file, client, here
         self._ports = {n: {name: Port(*free_ports(3)) for name in file.ports} for n in self.nodes}
         self._relays = Relays(self)
         self._launcher = Launcher(self, file, here, self._ports)
@@ -66,13 +68,16 @@ class ServerCluster(ClientCluster):
     def fail(self, node: str, problem: str) -> None:
         if len(self.recorder.history):
             super().fail(node, problem)
-        else:  # more likely a mistake in the file than a bug of the server
-            needs = f"\nThis system needs {self.file.install}." if self.file.install else ""
-            self.give_up(
-                node,
-                f"{problem} before the load began, expected it to stay running{needs}\n"
-                "It starts in its own directory. A file beside the system file is {here}/NAME.",
+            return
+        # This is more likely a mistake in the set-up than a bug of the server.
+        lines = [f"{problem} before the load began, expected it to stay running"]
+        if self.file.install:
+            lines.append(f"This system needs {self.file.install}.")
+        if self._here != SHIPPED_FOLDER:
+            lines.append(
+                "It starts in its own directory. A file beside the system file is {here}/NAME."
             )
+        self.give_up(node, "\n".join(lines))
 
     def targets(self) -> tuple[str, ...]:
         """Return the nodes to which clients send their requests."""

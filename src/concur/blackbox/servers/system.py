@@ -10,9 +10,10 @@ import msgspec
 
 from concur._internal.extras import install_extra
 from concur._internal.inputs import read_toml
+from concur._internal.text import shell_command
 from concur.blackbox.options import Options, options_from
 from concur.blackbox.servers.clients import client_class
-from concur.blackbox.servers.cluster import ServerCluster
+from concur.blackbox.servers.cluster import SHIPPED_FOLDER, ServerCluster
 from concur.blackbox.servers.file import (
     VERSION,
     Placeholders,
@@ -24,7 +25,7 @@ from concur.blackbox.servers.file import (
 from concur.blackbox.servers.settings import server_workload, settings_from
 from concur.errors import BadInput
 
-SHIPPED = {path.stem: path for path in sorted(Path(__file__).parent.glob("systems/*.toml"))}
+SHIPPED = {path.stem: path for path in sorted(SHIPPED_FOLDER.glob("*.toml"))}
 DRIVERS = "concur.blackbox.servers.drivers."
 DEFAULTS = {
     "node_count": 3,
@@ -150,5 +151,9 @@ def _check_templates(file: SystemFile, here: Path) -> None:
     for program, *_ in [names.command(command, values) for command in commands]:
         if "PATH" in file.env or shutil.which(program, path=search_path):
             continue
+        if "/" in program and os.path.isfile(program):
+            raise BadInput(
+                f"{program}: not executable; run {shell_command('chmod', '+x', program)}"
+            )
         advice = f"; install {file.install}" if file.install else ""
         raise BadInput(f"{program}: not found, expected an executable file, or one on PATH{advice}")
