@@ -70,6 +70,10 @@ def test_an_ascii_locale_gets_the_table_and_valid_json(tmp_path):
     assert list(row["latency_ms_by_region"]) == ["São Paulo", "Zürich"]
 
 
+def test_an_ascii_locale_gets_the_bars_of_a_diagram():
+    assert terminal.printable("├─┤ ╞═┊╡ ├╌▷", "ascii") == "|-| [=:] |.>"
+
+
 def test_a_name_is_text_in_the_progress_bar(tmp_path):
     (tmp_path / "own.py").write_text("from concur import Raft\nclass Own(Raft): name = '[/x]'\n")
     done = run("compare", f"{tmp_path}/own.py:Own", *FAR, FORCE_COLOR="1")

@@ -196,6 +196,7 @@ def test_a_server_that_is_not_a_node_is_reported(answered: bytes, message: str) 
             "expected either the ADDRESS of an admin endpoint or --dir",
         ),
         (("nowhere",), "expected host:port"),
+        ((".",), "a directory, expected host:port; put --dir before it"),
         (("ftp://127.0.0.1:1",), "expected host:port, or http:// or https://"),
         (("--dir", "no-such-folder"), "no node.toml there"),
         (("127.0.0.1:1", "--token-file", "none"), "token file none: No such file"),

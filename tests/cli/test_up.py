@@ -46,7 +46,7 @@ def test_it_serves_survives_kill_9_and_keeps_what_was_acknowledged(tmp_path: Pat
     with up("raft", "--dir", str(directory)) as cluster:
         for port in ports:  # it is where it was
             assert read_once_started(cluster, port) == b"$5\r\nhello\r\n"
-        assert "in use by another concur up" in refused("up", "raft", "--dir", str(directory))
+        assert "another concur up; stop that one" in refused("up", "raft", "--dir", str(directory))
         assert cluster.ask("SET", "a", "1") == b"+OK\r\n"
         cluster.process.kill()  # the nodes exit with their supervisor
         cluster.process.wait()

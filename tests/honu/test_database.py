@@ -152,6 +152,11 @@ def test_a_bad_argument_is_refused(db, call, message):
     assert db.status().position == 0
 
 
+def test_a_misspelt_policy_is_reported_under_the_name_of_its_option(tmp_path):
+    with pytest.raises(BadInput, match=r"^conflicts: 'clok', expected clock"):
+        honu.open(tmp_path, conflicts="clok")
+
+
 def test_the_loser_of_a_conflict_is_kept_and_counted(open_db):
     policy = honu.Conflicts(precedence=("tokyo",))
     paris, tokyo = (open_db(name, name=name, conflicts=policy) for name in ("paris", "tokyo"))

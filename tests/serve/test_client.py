@@ -117,6 +117,23 @@ def test_commands_execute_once_across_leader_crashes(tmp_path: Path) -> None:
     runs(main)
 
 
+@pytest.mark.parametrize(("machine", "command"), [("kv", Put("x", 1)), ("redis", Set(b"x", b"1"))])
+def test_the_error_for_a_stopped_cluster_names_its_addresses(
+    machine: str, command: Any, tmp_path: Path
+) -> None:
+    async def main() -> None:
+        async with nodes(tmp_path, machine=machine) as cluster:
+            for name in list(cluster.servers):
+                await cluster.crash(name)
+            async with await AsyncClient.connect(tmp_path / "cluster") as c:
+                with pytest.raises((DefiniteError, IndefiniteError)) as raised:
+                    await c.propose(command, deadline_s=0.2)
+                address = c.description.nodes["r1"]
+        assert f"no connection to r1 at {address} (Connection refused), r2" in str(raised.value)
+
+    runs(main)
+
+
 def test_without_a_majority_a_write_is_indefinite_and_a_read_definite(tmp_path: Path) -> None:
     async def main() -> None:
         async with (
@@ -305,6 +322,7 @@ def test_describe_uses_the_token_and_authority(tmp_path: Path) -> None:
         ("127.0.0.1", "'127.0.0.1': expected the admin address of a node, such as http://"),
         ("redis://127.0.0.1:6379", "expected the admin address of a node, such as http://"),
         ("nowhere.toml", "'nowhere.toml': expected the admin address of a node, such as http://"),
+        ("./nowhere", "peer addresses; /.*/nowhere does not exist"),
         ("", "'': expected the admin address of a node"),
         (None, "None: expected the admin address of a node"),
         (6379, "6379: expected the admin address of a node"),

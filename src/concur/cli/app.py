@@ -271,7 +271,8 @@ app = typer.Typer(
     add_completion=False,
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["-h", "--help"]},
-    epilog="concur plan\n\nconcur compare --network wan-5 --faults leader-crash --html report.html",
+    epilog="Examples:\n\nconcur plan\n\n"
+    "concur compare --network wan-5 --faults leader-crash --html report.html",
 )
 
 

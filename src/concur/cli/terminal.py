@@ -102,6 +102,7 @@ def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
 
 TRANSLITERATE = "concur-transliterate"
 _ASCII = {"µ": "u", "±": "+/-", "–": "-", "—": "-", "─": "-", "→": "->", "×": "x"}  # noqa: RUF001
+_ASCII |= dict(zip("├┤╞╡═╌┊▷", "||[]=.:>", strict=True))  # the bars of a history's diagram
 
 
 def _transliterate(error: UnicodeError) -> tuple[str, int]:

@@ -1,4 +1,4 @@
-"""A cluster's certificate authority, kept in a directory. This needs the `certs` extra."""
+"""A cluster's certificate authority, kept in a directory."""
 
 import secrets
 from collections.abc import Callable, Iterable

@@ -688,9 +688,8 @@ class AsyncClient:
                         nodes.append(nodes.pop(0))
                         await asyncio.sleep(direct.LINK_S)
         except TimeoutError:
-            raise DefiniteError(
-                f"could not get the time from any node within {timeout_s:g} s"
-            ) from None
+            problem = self._no_links() or "could not get the time from any node"
+            raise DefiniteError(f"no answer within {timeout_s:g} s: {problem}") from None
         return self._loop.time() - began
 
     def _needs_clock(self) -> bool:
@@ -704,7 +703,19 @@ class AsyncClient:
 
     def _on_deadline(self, request: Request, timeout_s: float) -> None:
         failure = Indefinite if request.sent else Definite
-        request.done(failure(f"no answer within {timeout_s:g} s"))
+        problem = self._no_links()
+        request.done(failure(f"no answer within {timeout_s:g} s{problem and ': '}{problem}"))
+
+    def _no_links(self) -> str:
+        """Return the addresses and their errors if no replica is reachable, and otherwise ""."""
+        if self.unreachable != tuple(self.replicas):
+            return ""
+        failures = self._transport.failures
+        nodes = (
+            f"{name} at {address}" + (f" ({failures[name].why})" if name in failures else "")
+            for name, address in self.description.nodes.items()
+        )
+        return f"no connection to {', '.join(nodes)}"
 
     def _resolve(self, future: asyncio.Future[bytes], read: bool, answer: bytes | Outcome) -> None:
         if future.done():  # it has timed out or was cancelled

@@ -2,6 +2,7 @@
 
 import codecs
 import http.client
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -235,6 +236,8 @@ def read_token(path: Path) -> str:
 def _from_address(text: str, token: str, authority: Path | None) -> Endpoint:
     from concur.net.addresses import split_address
 
+    if ":" not in text and os.path.isdir(text):
+        raise BadInput(f"address {text!r}: a directory, expected host:port; put --dir before it")
     scheme, mark, rest = text.partition("://")
     if not mark:
         scheme, rest = "http", text

@@ -103,6 +103,6 @@ def serve(
         )  # fmt: skip
     except ImportError as error:
         raise BadInput(
-            f"concur serve: {error.name} is not installed; run: {install_extra('serve')}"
+            f"{error.name}, of the serve extra, is not installed; run: {install_extra('serve')}"
         ) from None
     raise typer.Exit(status)

@@ -189,7 +189,7 @@ def up(
         from concur.system import paths
     except ImportError as error:
         raise BadInput(
-            f"concur up: {error.name} is not installed; run: {install_extra('serve')}"
+            f"{error.name}, of the serve extra, is not installed; run: {install_extra('serve')}"
         ) from None
 
     folder = (

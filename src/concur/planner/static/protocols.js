@@ -16,7 +16,7 @@ const HEADINGS = [
 function latencies(protocol, site, longest) {
   if (protocol.is_down) return el("td", { colspan: 2, class: "bad" }, "down");
   const figures = figuresOf(protocol, site);
-  if (!figures) return el("td", { colspan: 2, class: "muted" }, "simulation only");
+  if (!figures) return el("td", { colspan: 2, class: "muted" }, "no estimate");
   return KINDS.map((kind) => {
     const share = (90 * (figures[kind]?.ms ?? 0)) / longest;
     return el("td", { class: "bar", style: `--share: ${share}%` }, estimated(figures[kind]));
@@ -43,7 +43,7 @@ const refusals = (unable) =>
 onChange(({ answer, plan, waiting }) => {
   if (waiting) return;
   const audiences = clientSites(plan).map((site) => [site, nameOf(site)]);
-  offer($("audience"), [["", "Mean of all clients"], ...audiences], $("audience").value);
+  offer($("audience"), [["", "All clients"], ...audiences], $("audience").value);
   if (!answer?.protocols.length) return patch($("protocols"));
   const site = $("audience").value;
   const all = answer.protocols.flatMap((each) => KINDS.map((kind) => figuresOf(each, site)?.[kind]?.ms ?? 0));

@@ -267,7 +267,10 @@ def locked(directory: Path, names: Collection[str] = ()) -> Iterator[None]:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
-            raise BadInput(f"--dir {directory}: in use by another concur up") from None
+            raise BadInput(
+                f"--dir {directory}: in use by another concur up; stop that one first, or name "
+                "another directory"
+            ) from None
         yield
 
 

@@ -357,7 +357,8 @@ def describe(
     files = (path, path / "node.toml", path / "r1" / "node.toml")
     found = next((file for file in files if text and file.is_file()), None)
     if found is None:
-        raise BadInput(f"{text!r}: {EXPECTED}")
+        missing = "" if "://" in text or path.exists() else f"; {path.absolute()} does not exist"
+        raise BadInput(f"{text!r}: {EXPECTED}{missing}")
     config = read_any(found)
     return Configured(
         config.cluster, config.protocol, config.machine, config.nodes, config.parameters,
