@@ -2,6 +2,7 @@
 
 import http.server
 import json
+import socket
 import sys
 import threading
 import types
@@ -41,6 +42,14 @@ def test_only_an_explicit_url_may_name_a_module_to_import(listener):
             connect(listener)
         with pytest.raises(RuntimeError, match="imported"):
             connect(f"http://{listener}")
+
+
+def test_the_description_is_not_fetched_through_a_proxy(listener, monkeypatch):
+    with socket.socket() as proxy:
+        proxy.bind(("127.0.0.1", 0))  # it does not listen, so connections are refused
+        monkeypatch.setenv("http_proxy", f"http://127.0.0.1:{proxy.getsockname()[1]}")
+        monkeypatch.setenv("no_proxy", "")
+        assert describe(listener).nodes == {"a": listener}
 
 
 def test_a_received_name_does_not_trigger_a_lazy_import(monkeypatch):

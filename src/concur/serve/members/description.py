@@ -342,8 +342,12 @@ def describe(
         context = None
         if text.startswith("https://"):
             context = client_context(*tls) if tls else verifying_context(None)
+        opener = urllib.request.build_opener(
+            urllib.request.ProxyHandler({}),  # a client reaches the nodes directly in any case
+            urllib.request.HTTPSHandler(context=context),
+        )
         try:
-            with urllib.request.urlopen(request, timeout=STATUS_S_MAX, context=context) as response:
+            with opener.open(request, timeout=STATUS_S_MAX) as response:
                 return decode_status(response.read(ANSWER_BYTES_MAX), text)
         except (OSError, ValueError, HTTPException) as error:  # ValueError: an invalid token
             if isinstance(error, urllib.error.HTTPError) and error.code in (401, 403):
