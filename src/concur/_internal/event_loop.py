@@ -14,7 +14,15 @@ def run_loop(main: Callable[[], Coroutine[Any, Any, T]]) -> T:
     except ImportError:
         return asyncio.run(main())
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        runner.get_loop().set_exception_handler(_report)
         return runner.run(main())
+
+
+def _report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Log an error, unless uvloop has only flushed a TLS connection that had just closed."""
+    closed = f"unable to perform operation on {context.get('transport')!r}; the handler is closed"
+    if str(context.get("exception")) != closed:
+        loop.default_exception_handler(context)
 
 
 def run_ungrouped(main: Coroutine[Any, Any, T]) -> T:
