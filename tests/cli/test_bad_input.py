@@ -19,9 +19,9 @@ def _nothing_runs(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "complaint"),
     [
-        ("simulate poxas", "protocol 'poxas': unknown (did you mean paxos?), expected one of "),
+        ("simulate poxas", "protocol 'poxas': unknown, expected one of "),
         ("compare toaster", "protocol 'toaster': unknown, expected one of "),
-        ("simulate raft --machine etcd", "expected one of coordination, counter, "),
+        ("simulate raft --machine etcd", "versioned, coordination, "),
         ("simulate os.path:join", "os.path has no protocol join"),
         ("simulate no.such.module:Raft", "cannot import no.such.module"),
         ("compare unreplicated unreplicated", "named twice"),

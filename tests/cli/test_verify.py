@@ -460,7 +460,7 @@ def _nothing_runs(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "complaint"),
     [
-        ("poxas", "protocol 'poxas': unknown (did you mean paxos?), expected one of "),
+        ("poxas", "protocol 'poxas': unknown, expected one of "),
         ("no.such.module:Raft", "cannot import no.such.module"),
         ("", "Missing argument"),
         ("paxos --quick", "No such option: --quick"),

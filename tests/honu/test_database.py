@@ -152,8 +152,8 @@ def test_a_bad_argument_is_refused(db, call, message):
     assert db.status().position == 0
 
 
-def test_a_misspelt_policy_is_reported_under_the_name_of_its_option(tmp_path):
-    with pytest.raises(BadInput, match=r"^conflicts: 'clok', expected clock"):
+def test_a_misspelt_policy_is_refused_with_the_choices(tmp_path):
+    with pytest.raises(BadInput, match=r"^conflict resolution: 'clok', expected clock"):
         honu.open(tmp_path, conflicts="clok")
 
 

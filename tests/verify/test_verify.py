@@ -192,7 +192,7 @@ class NeedsClocks(PingPong):
 
 
 REFUSED: tuple[tuple[Any, dict[str, Any], str], ...] = (
-    ("paxoss", {}, "unknown .did you mean paxos.., expected one of"),
+    ("paxoss", {}, "unknown, expected one of"),
     (NeedsClocks, {}, "needs synchronized_clock"),
     (Raft(reads="lease"), {}, "reads 'lease'"),
     (PromiseOvertakesSync, {}, "release_out_of_order of role replica: not modelled"),

@@ -50,5 +50,5 @@ def machine(name: str) -> Machine[Any, Any]:
         return load("concur.embedded.machine:Embedded")
     if ":" in name:
         return load(name)
-    names = ", ".join(["coordination", *(known.name for known in all_machines())])
+    names = ", ".join([*(known.name for known in all_machines()), "coordination"])
     raise BadInput(f"machine {name!r}: unknown, expected one of {names}, or package.module:Class")

@@ -119,10 +119,10 @@ def _named(name: str) -> type[Protocol]:
         if instead := advice(name):
             raise BadInput(f"protocol {name!r}: {instead}")
         names = ", ".join(known)
-        meant = "".join(f" (did you mean {n}?)" for n in get_close_matches(name.lower(), known, 1))
+        meant = "".join(f"; did you mean {n}?" for n in get_close_matches(name.lower(), known, 1))
         raise BadInput(
-            f"protocol {name!r}: unknown{meant}, expected one of {names}, "
-            "or package.module:Class, or file.py:Class"
+            f"protocol {name!r}: unknown, expected one of {names}, or package.module:Class, "
+            f"or file.py:Class{meant}"
         )
     return known[name]
 

@@ -614,7 +614,7 @@ class Simulation:
         spares: int,
     ) -> World:
         whole("check_every", self.check_every, 0, 10**12)
-        between("liveness_s", self.liveness_s, 0, 1e9)
+        between("liveness_s", self.liveness_s, 0, 1e100)
         costs = self.costs
         if isinstance(self.protocol, Profile):  # its servers are their own gateways
             costs = costs and structs.replace(costs, gateway=None)

@@ -101,7 +101,9 @@ class Conflicts(msgspec.Struct, frozen=True, array_like=True):
 
     def __post_init__(self) -> None:
         if self.resolve not in RESOLUTIONS:
-            raise BadInput(f"conflicts: {self.resolve!r}, expected clock, latest or siblings")
+            raise BadInput(
+                f"conflict resolution: {self.resolve!r}, expected clock, latest or siblings"
+            )
         names: Any = self.precedence
         if not isinstance(names, tuple) or not all(isinstance(name, str) for name in names):
             raise BadInput(f"precedence: {names!r}, expected a tuple of regions or replica ids")
