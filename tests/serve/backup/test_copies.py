@@ -12,6 +12,7 @@ from concur.parts.switching import SwitchOrder
 from concur.protocols.epaxos.client import EPaxosClient
 from concur.protocols.epaxos.replica import Replica
 from concur.protocols.virtual_log.client import VirtualLogClient
+from concur.serve.backup.recovery import Recovery
 from concur.serve.backup.stopped import Storage
 from concur.serve.storage import layout
 from concur.serve.storage.sectors import BLANK
@@ -70,6 +71,14 @@ def test_two_torn_journals_outrank_an_intact_shorter_one(tmp_path, protocol, is_
     assert "a majority has survived" not in done.stderr
     assert [recovered(tmp_path, key) for key in ("early", "middle", "late")] == [1, 2, 3]
     assert [(tmp_path / name / layout.SEED).exists() for name in "abc"] == [True] * 3
+
+
+def test_a_storage_that_is_gone_hides_nothing(tmp_path):
+    lagging(tmp_path, "raft")
+    shutil.rmtree(tmp_path / "b")
+    recovery = Recovery(Storage(tmp_path / name, None, salvage=True) for name in "ab")
+    assert list(recovery.unusable.values()) == ["the directory does not exist"]
+    assert not list(recovery.doubts())
 
 
 def test_a_shorter_copy_needs_salvage_while_damage_hides_later_writes(tmp_path):

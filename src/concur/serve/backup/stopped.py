@@ -165,6 +165,9 @@ class Storage:
         return text.removesuffix(f"; {identities.ADVICE}")
 
     def _read(self, machines: Mapping[str, Machine[Any, Any]]) -> None:
+        if not self.disk.directory.exists():
+            self.problems.append("the directory does not exist")
+            return
         disk, names, backup = self.disk, self.disk.names(), None
         try:
             if backup := seed.find(disk.directory):
