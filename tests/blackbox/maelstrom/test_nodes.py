@@ -89,7 +89,8 @@ def test_a_broken_node_fails_and_so_does_its_saved_history(trial, workload, bug)
 def test_a_correct_node_survives_all_faults(trial, workload):
     faults = "partition,one-way,kill,pause,loss,duplication"
     options = {"time_limit_s": 3, "nemesis_interval_s": 0.1, "concurrency": "4n", "settle_s": 2}
-    trial(workload, nemesis=faults, timeout_s=0.2, steps=16, **options).assert_valid()
+    # In several workloads only n1 sends to n0. The seed must cut that direction at least once.
+    trial(workload, nemesis=faults, timeout_s=0.2, steps=16, seed=1, **options).assert_valid()
 
 
 @pytest.mark.parametrize(
