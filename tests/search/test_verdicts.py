@@ -25,7 +25,7 @@ def deployment(number, draw):
     }
     best = search(PROTOCOLS[number % len(PROTOCOLS)], conditions).best_
     if number % 2:
-        busiest = max(run.bottleneck.utilization for run in best.row.all_runs)
+        busiest = max(run.bottleneck.utilization for run in best.row.all_runs if run.bottleneck)
         message_ns = round(2000 * draw.uniform(0.8, 1.1) / busiest)
         conditions["costs"] = Costs(Cpu(message_ns, message_ns))
     regions = best.deployment.regions
