@@ -165,10 +165,12 @@ class Storage:
         return text.removesuffix(f"; {identities.ADVICE}")
 
     def _read(self, machines: Mapping[str, Machine[Any, Any]]) -> None:
-        if not self.disk.directory.exists():
+        disk, backup = self.disk, None
+        try:
+            names = disk.names()
+        except FileNotFoundError:  # like an empty directory, it hides no writes
             self.problems.append("the directory does not exist")
             return
-        disk, names, backup = self.disk, self.disk.names(), None
         try:
             if backup := seed.find(disk.directory):
                 self.facts["restored_from"] = str(backup)
