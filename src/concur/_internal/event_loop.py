@@ -19,7 +19,10 @@ def run_loop(main: Callable[[], Coroutine[Any, Any, T]]) -> T:
 
 
 def _report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """Log an error, unless uvloop has only flushed a TLS connection that had just closed."""
+    """Log an error, unless it says that its own connection has closed.
+
+    uvloop's TLS layer may flush such a connection once more.
+    """
     closed = f"unable to perform operation on {context.get('transport')!r}; the handler is closed"
     if str(context.get("exception")) != closed:
         loop.default_exception_handler(context)
