@@ -105,6 +105,15 @@ def test_a_cluster_that_a_loss_saturates_shows_it():
     assert done.value("read_unavailable_s") > 0.5 > done.value("write_unavailable_s")
 
 
+@pytest.mark.parametrize("measures", ["outage", "both"])
+def test_a_cluster_without_room_for_probes_has_the_outage_of_its_workload(measures):
+    load = {"workload": "uniform:reads=0.7,updates=0.3,rate_total=60,keys=50", "clients": 6}
+    options = LOSS | load | {"costs": Costs(Cpu(5_000_000, 5_000_000)), "seconds": 20}
+    done, alone = (simulate("raft:reads=lease", each, **options) for each in (measures, "workload"))
+    assert (done.outage_source, done.recovered) == ("workload", True)
+    assert 0 < done.value("unavailable_s") == alone.value("unavailable_s") < 5
+
+
 def test_slow_service_is_no_lasting_outage():
     slow = during(SlowDisk(at_s=2, for_s=5, host="r1", factor=40))
     done = simulate("unreplicated", "both", disk_sync_ms=10, **slow)

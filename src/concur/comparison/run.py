@@ -204,6 +204,11 @@ def shortest_outage_s(runs: Iterable[Run], metric: str = "unavailable_s") -> flo
     return max((s for kind, s in each if metric.startswith((kind, "unavailable"))), default=0.0)
 
 
+def outage_source(runs: Iterable[Run]) -> str:
+    """Return "probes" if they gave the downtime of all `runs`, and otherwise "workload"."""
+    return "probes" if all(one.outage_source == "probes" for one in runs) else "workload"
+
+
 def run(task: Task) -> Run:
     """Simulate, check and summarise one run. With faults, a second simulation has the probes."""
     if task.is_probed and task.measures == "outage":
@@ -277,6 +282,8 @@ def _run_outage(task: Task) -> Run:
     Its other figures cover that short time, and those per command include the probes' work.
     """
     done = _probe(task, task.setting.seconds)
+    if _is_spoiled(done):
+        return _run_without_probes(task)
     samples, origin_ns = done.samples_, done.origin_ns_
     span_ns = max(samples.to_ns - origin_ns, 1)
     measured = [r for r in samples.requests() if samples.from_ns <= r.due_ns <= samples.to_ns]
@@ -301,6 +308,16 @@ def _run_outage(task: Task) -> Run:
         read_replica_regions=task.setting.read_replicas,
     )
     return _with_probes(trial, done)
+
+
+def _is_spoiled(done: Probing) -> bool:
+    """Return whether the probes overloaded the cluster, and found no violation."""
+    return done.overloaded_ and not done.violations_ and done.verdict_.valid is not False
+
+
+def _run_without_probes(task: Task) -> Run:
+    """Return a run whose outage is that of the workload's own requests."""
+    return _run_once(msgspec.structs.replace(task, measures="workload"))
 
 
 def _with_probes(result: Run, done: Probing) -> Run:
@@ -378,7 +395,8 @@ def _run_once(task: Task) -> Run:
         return result
     # The probes go on for as long as the workload had trouble.
     least_s = _last_trouble_s(done, requests.informed)
-    return _with_probes(result, _probe(task, max(result.seconds, task.setting.warmup_s), least_s))
+    probed = _probe(task, max(result.seconds, task.setting.warmup_s), least_s)
+    return _run_without_probes(task) if _is_spoiled(probed) else _with_probes(result, probed)
 
 
 def _summarise(task: Task, checked: Measurement, done: Measurement, requests: _Requests) -> Run:
