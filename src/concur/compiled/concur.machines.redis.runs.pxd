@@ -2,7 +2,7 @@ cimport cython
 
 from concur.machines.redis.keyspace cimport Draft
 
-cdef object _encode, _NONE, _Set, _InDatabase
+cdef object _encode, _NONE, _Get, _Set, _InDatabase
 
 @cython.locals(draft=Draft, at=Py_ssize_t, count=Py_ssize_t, elements=Py_ssize_t, size=Py_ssize_t)
 cpdef tuple apply_run(

@@ -43,7 +43,7 @@ floating-point increments are absent because their exact arithmetic is slow.
 
 _encode = msgspec.msgpack.Encoder().encode
 _NONE = _encode(None)
-_Set, _InDatabase = cmd.Set, cmd.InDatabase
+_Get, _Set, _InDatabase = cmd.Get, cmd.Set, cmd.InDatabase
 
 
 def apply_run(
@@ -95,6 +95,8 @@ def _apply(
         if type(command) is _Set:  # a call of its handler would take as long as the write
             draft.bind(command.key, command.value, None)
             return _NONE
+        if type(command) is _Get and type(value := draft.get(command.key)) is bytes:
+            return _encode(value)  # likewise for a string without a TTL
         _, result = handler(draft, command)
         return _NONE if result is None else _encode(result)
     except Refused as error:
