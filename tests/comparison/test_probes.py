@@ -114,6 +114,14 @@ def test_a_cluster_without_room_for_probes_has_the_outage_of_its_workload(measur
     assert 0 < done.value("unavailable_s") == alone.value("unavailable_s") < 5
 
 
+def test_a_quiet_workload_does_not_replace_the_probes_of_a_slow_cluster():
+    crashes = tuple(Crash(at_s=2, for_s=4, host=host) for host in ("r1", "r2"))
+    slow = {"costs": Costs(Cpu(30_000_000, 30_000_000)), "workload": "ycsb-a:rate_total=0.5"}
+    done = simulate("raft", faults=Schedule(crashes, 6), **slow)
+    assert done.outage_source == "probes"
+    assert done.value("unavailable_s") >= 4
+
+
 def test_slow_service_is_no_lasting_outage():
     slow = during(SlowDisk(at_s=2, for_s=5, host="r1", factor=40))
     done = simulate("unreplicated", "both", disk_sync_ms=10, **slow)

@@ -64,6 +64,7 @@ class Probing(Measurement):
         The longest wait of a probe after the first fault and before it, for "read" and "write".
     overloaded_ : bool
         Whether the probes helped to fill a server's CPU, so that their waits overstate the outage.
+        It is False if the workload sent fewer requests than they did, and so cannot replace them.
     """
 
     def __init__(self, *arguments: Any, given: Setting, least_s: float, **options: Any) -> None:
@@ -101,7 +102,7 @@ class Probing(Measurement):
         samples.to_ns = max(min(world.now, end_ns), samples.from_ns)
         self._read_probes()
         requests = sum(r.due_ns >= busiest.from_ns for r in samples.requests())
-        adds_load = load.open_loop and prober.sent > NEGLIGIBLE_SHARE * requests
+        adds_load = load.open_loop and NEGLIGIBLE_SHARE * requests < prober.sent <= requests
         self.overloaded_ = adds_load and busiest.is_full()
         if self._must_heal():
             super()._drive(world, load, max(end_ns, world.now))

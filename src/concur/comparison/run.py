@@ -280,10 +280,11 @@ def _run_outage(task: Task) -> Run:
     """Return a trial that ends once service is back, and so has no settled latency or headroom.
 
     Its other figures cover that short time, and those per command include the probes' work.
+    If the probes overload the cluster, a whole run of the workload takes its place.
     """
     done = _probe(task, task.setting.seconds)
-    if _is_spoiled(done):
-        return _run_without_probes(task)
+    if alone := _without_probes(task, done):
+        return alone
     samples, origin_ns = done.samples_, done.origin_ns_
     span_ns = max(samples.to_ns - origin_ns, 1)
     measured = [r for r in samples.requests() if samples.from_ns <= r.due_ns <= samples.to_ns]
@@ -310,14 +311,15 @@ def _run_outage(task: Task) -> Run:
     return _with_probes(trial, done)
 
 
-def _is_spoiled(done: Probing) -> bool:
-    """Return whether the probes overloaded the cluster, and found no violation."""
-    return done.overloaded_ and not done.violations_ and done.verdict_.valid is not False
+def _without_probes(task: Task, done: Probing) -> Run | None:
+    """Return a run with the workload's own outage, if the probes of `done` overloaded the cluster.
 
-
-def _run_without_probes(task: Task) -> Run:
-    """Return a run whose outage is that of the workload's own requests."""
-    return _run_once(msgspec.structs.replace(task, measures="workload"))
+    After a loss, the workload must show that service resumed.
+    """
+    if not done.overloaded_ or done.violations_ or done.verdict_.valid is False:
+        return None
+    alone = _run_once(msgspec.structs.replace(task, measures="workload"))
+    return alone if alone.recovered or alone.valid is False or not task.lost else None
 
 
 def _with_probes(result: Run, done: Probing) -> Run:
@@ -396,7 +398,7 @@ def _run_once(task: Task) -> Run:
     # The probes go on for as long as the workload had trouble.
     least_s = _last_trouble_s(done, requests.informed)
     probed = _probe(task, max(result.seconds, task.setting.warmup_s), least_s)
-    return _run_without_probes(task) if _is_spoiled(probed) else _with_probes(result, probed)
+    return _without_probes(task, probed) or _with_probes(result, probed)
 
 
 def _summarise(task: Task, checked: Measurement, done: Measurement, requests: _Requests) -> Run:
