@@ -119,3 +119,13 @@ def test_the_apply_of_a_subclass_sees_every_command() -> None:
 
     _, found = Batch(Echo()).apply(REDIS.initial(), (m.Get(b"a"), m.Set(b"b", b"")))
     assert [*map(REDIS.decode_result, found)] == [b"a", b"b"]
+
+
+@pytest.mark.parametrize("key", [b"plain", b"timed", b"list", b"missing"])
+@pytest.mark.parametrize("now_ms", [0, 9000])
+def test_a_lone_get_and_its_check_have_the_results_of_their_handlers(key, now_ms) -> None:
+    writes = [*map(command, ["set plain 1", "set timed 2 ex 5", "rpush list x"])]
+    reads = m.KeyOverdue(now_ms, key), m.Get(key)
+    _, found = run(after(*writes), *reads)
+    assert found == results(*writes, *reads)[-2:]
+    assert found[0] is (key == b"timed" and now_ms > 5000)

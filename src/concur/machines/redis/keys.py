@@ -179,7 +179,7 @@ def _overdue(state: Keyspace, c: cmd.Overdue) -> Applied:
     return state, keyspace.due(state, c.now_ms)
 
 
-def _key_overdue(state: Keyspace, c: cmd.KeyOverdue) -> Applied:
+def key_overdue(state: Keyspace, c: cmd.KeyOverdue) -> Applied:
     return state, state.now_ms < _end(keyspace.expiry_at(state, c.key)) <= c.now_ms
 
 
@@ -193,7 +193,7 @@ def _any_overdue(state: Keyspace, c: cmd.AnyOverdue) -> Applied:
 
 
 def _delete_overdue(state: Keyspace, c: cmd.DeleteOverdue) -> Applied:
-    return unbind(state, c.key) if _key_overdue(state, c)[1] else state, None
+    return unbind(state, c.key) if key_overdue(state, c)[1] else state, None
 
 
 def _end(at_ms: int | None) -> int:
@@ -214,7 +214,7 @@ HANDLERS: Handlers = {
     cmd.Expire: _expire, cmd.GetExpire: _get_expire, cmd.Rename: _rename, cmd.Transfer: _transfer,
     cmd.FlushAll: _flush_all, cmd.FlushDb: _flush_db, cmd.Mark: _mark, cmd.Watch: watch_keys,
     cmd.Stamps: _stamps, cmd.Publish: _publish, cmd.Published: _published, cmd.Tick: _tick,
-    cmd.Overdue: _overdue, cmd.KeyOverdue: _key_overdue, cmd.DeleteOverdue: _delete_overdue,
+    cmd.Overdue: _overdue, cmd.KeyOverdue: key_overdue, cmd.DeleteOverdue: _delete_overdue,
     cmd.AnyOverdue: _any_overdue,
     cmd.Copy: lambda state, c: _transfer(state, cmd.Transfer(c.keys, c.overwrite)),
 }  # fmt: skip

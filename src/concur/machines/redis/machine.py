@@ -113,13 +113,15 @@ class Redis(Machine[Keyspace, Any]):
     def run_all(
         self, state: Keyspace, commands: tuple[Any, ...], bytes_max: int
     ) -> tuple[Keyspace, tuple[bytes, ...]] | None:
-        """Handle a batch of GETs of strings, or of SETs after any tick."""
+        """Handle a lone GET after its check, GETs of strings, or SETs after any tick."""
         if not commands or type(commands[-1]) not in (cmd.Get, Set):
             return None
-        ticks = 1 if type(commands[0]) is cmd.Tick else 0
-        kinds = set(map(type, commands[ticks:]))
         if type(self).apply is not Redis.apply:
             return None
+        if tuple(map(type, commands[:3])) == (cmd.KeyOverdue, cmd.Get) and bytes_max > 1:
+            return _checked_get(state, commands[0], commands[1])
+        ticks = 1 if type(commands[0]) is cmd.Tick else 0
+        kinds = set(map(type, commands[ticks:]))
         if kinds == {cmd.Get} and not ticks:
             found = [keyspace.value_at(state, command.key) for command in commands]
             strings = [value for value in found if type(value) is bytes]
@@ -306,3 +308,14 @@ def _level_of_options(command: Any) -> int:
     ):
         return features.ANNOUNCED
     return features.COLLECTIONS if kind is cmd.Scan and command.kind else features.FIRST
+
+
+def _checked_get(
+    state: Keyspace, check: cmd.KeyOverdue, get: cmd.Get
+) -> tuple[Keyspace, tuple[bytes, ...]] | None:
+    """Answer the batch that a client without a pipeline causes, unless the key is no string."""
+    value = keyspace.value_at(state, get.key)
+    if value is not None and type(value) is not bytes:
+        return None
+    _, is_overdue = keys.key_overdue(state, check)
+    return state, (encode(is_overdue), encode(value))
