@@ -122,6 +122,12 @@ def test_a_quiet_workload_does_not_replace_the_probes_of_a_slow_cluster():
     assert done.value("unavailable_s") >= 4
 
 
+def test_frequent_reads_do_not_replace_the_probes_of_rare_writes():
+    load = {"workload": "uniform:reads=0.99,updates=0.01,rate_total=90,keys=50", "clients": 6}
+    options = LOSS | load | {"costs": Costs(Cpu(5_000_000, 5_000_000)), "seconds": 20}
+    assert simulate("raft:reads=lease", **options).outage_source == "probes"
+
+
 def test_slow_service_is_no_lasting_outage():
     slow = during(SlowDisk(at_s=2, for_s=5, host="r1", factor=40))
     done = simulate("unreplicated", "both", disk_sync_ms=10, **slow)

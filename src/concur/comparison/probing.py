@@ -3,6 +3,7 @@
 Probes load the servers too, so every other figure comes from a run without them.
 """
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
@@ -64,7 +65,7 @@ class Probing(Measurement):
         The longest wait of a probe after the first fault and before it, for "read" and "write".
     overloaded_ : bool
         Whether the probes helped to fill a server's CPU, so that their waits overstate the outage.
-        It is False if the workload sent fewer requests than they did, and so cannot replace them.
+        It is False if some region's reads or writes are too rare to replace their probe.
     """
 
     def __init__(self, *arguments: Any, given: Setting, least_s: float, **options: Any) -> None:
@@ -101,11 +102,18 @@ class Probing(Measurement):
         prober.stop()
         samples.to_ns = max(min(world.now, end_ns), samples.from_ns)
         self._read_probes()
-        requests = sum(r.due_ns >= busiest.from_ns for r in samples.requests())
-        adds_load = load.open_loop and NEGLIGIBLE_SHARE * requests < prober.sent <= requests
-        self.overloaded_ = adds_load and busiest.is_full()
+        is_replaceable = load.open_loop and self._adds_to_denser_load(busiest.from_ns)
+        self.overloaded_ = is_replaceable and busiest.is_full()
         if self._must_heal():
             super()._drive(world, load, max(end_ns, world.now))
+
+    def _adds_to_denser_load(self, from_ns: int) -> bool:
+        """Return whether the probes add noticeable load, yet none sends more than its clients."""
+        probes, regions = self._prober.probes, self.given.client_groups()
+        later = (r for r in self.samples_.requests() if r.due_ns >= from_ns)
+        requests = Counter((regions[r.client], bool(r.read)) for r in later)
+        is_noticeable = sum(probe.sent for probe in probes) > NEGLIGIBLE_SHARE * requests.total()
+        return is_noticeable and all(p.sent <= requests[p.region, p.read] for p in probes)
 
     def _shortest_after_loss_ns(self) -> list[int]:
         """Return the shortest outages. The workload adds to the probes' few calm requests."""

@@ -118,8 +118,8 @@ class Redis(Machine[Keyspace, Any]):
             return None
         if type(self).apply is not Redis.apply:
             return None
-        if tuple(map(type, commands[:3])) == (cmd.KeyOverdue, cmd.Get) and bytes_max > 1:
-            return _checked_get(state, commands[0], commands[1])
+        if tuple(map(type, commands[:3])) == (cmd.KeyOverdue, cmd.Get):
+            return _checked_get(state, commands[0], commands[1], bytes_max)
         ticks = 1 if type(commands[0]) is cmd.Tick else 0
         kinds = set(map(type, commands[ticks:]))
         if kinds == {cmd.Get} and not ticks:
@@ -311,11 +311,12 @@ def _level_of_options(command: Any) -> int:
 
 
 def _checked_get(
-    state: Keyspace, check: cmd.KeyOverdue, get: cmd.Get
+    state: Keyspace, check: cmd.KeyOverdue, get: cmd.Get, bytes_max: int
 ) -> tuple[Keyspace, tuple[bytes, ...]] | None:
     """Answer the batch that a client without a pipeline causes, unless the key is no string."""
     value = keyspace.value_at(state, get.key)
     if value is not None and type(value) is not bytes:
         return None
     _, is_overdue = keys.key_overdue(state, check)
-    return state, (encode(is_overdue), encode(value))
+    overdue, found = encode(is_overdue), encode(value)
+    return (state, (overdue, found)) if len(overdue) + len(found) < bytes_max else None

@@ -10,7 +10,7 @@ is served, the client merely had yet to learn of the failure. Otherwise the wait
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from itertools import product
+from itertools import count, product
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
@@ -45,6 +45,7 @@ class _SimulatedProbe(Probe):
     def __init__(self, region: str, read: bool, pace: Pace, shard: int, key: str) -> None:
         super().__init__(region, read, pace)
         self.shard, self.key = shard, key
+        self.sent = 0  # the number of its requests
         self.in_flight: dict[str, dict[int, _Sent]] = {}  # by client node and operation
         self.overdue: _Sent | None = None  # the workload's request whose keys it is trying
 
@@ -71,11 +72,10 @@ class Prober(Observer):
         self.shortest_ns = list(usual_ns)
         """The shortest outage of writes and of reads. It grows to exceed their calm latency."""
         self.probes: list[_SimulatedProbe] = []
-        self.sent = 0
-        """How many requests the probes have sent."""
         self._probe_of: dict[str, _SimulatedProbe] = {}
         self._history: History | None = None
         self._completions: Callable[[str, int, Outcome, int], None] | None = None
+        self._numbers = count(1)
         self._pending: defaultdict[tuple[str, bool], dict[tuple[str, int], _Sent]]
         self._pending = defaultdict(dict)  # the workload's requests, by region and kind
         self._ticker = 0
@@ -172,8 +172,8 @@ class Prober(Observer):
                 self._invoke(probe, id)
 
     def _invoke(self, probe: _SimulatedProbe, id: str) -> None:
-        self.sent += 1
-        machine, now, op = self.machine, self.world.now, self.sent
+        machine, now, op = self.machine, self.world.now, next(self._numbers)
+        probe.sent += 1
         key = probe.key
         if machine.name == "transactions":  # those on one key would abort each other
             key = probe_key(op, probe.shard, self._shards)
