@@ -66,7 +66,7 @@ class Dialect(ABC):
 
 
 class PostgreSQL(Dialect):
-    name, module, requirement = "postgresql", "psycopg", "psycopg[binary]>=3.2,<4"
+    name, module, requirement = "postgresql", "psycopg", "psycopg[binary]>=3.2.1,<4"
     models = {
         "read-uncommitted": "read-committed",  # which PostgreSQL runs in its place
         "read-committed": "read-committed",
