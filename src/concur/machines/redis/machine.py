@@ -113,7 +113,7 @@ class Redis(Machine[Keyspace, Any]):
     def run_all(
         self, state: Keyspace, commands: tuple[Any, ...], bytes_max: int
     ) -> tuple[Keyspace, tuple[bytes, ...]] | None:
-        """Handle a lone GET after its check, GETs of strings, or SETs after any tick."""
+        """Handle a lone GET after its expiry check, GETs of strings, or SETs after any tick."""
         if not commands or type(commands[-1]) not in (cmd.Get, Set):
             return None
         if type(self).apply is not Redis.apply:
@@ -313,7 +313,7 @@ def _level_of_options(command: Any) -> int:
 def _checked_get(
     state: Keyspace, check: cmd.KeyOverdue, get: cmd.Get, bytes_max: int
 ) -> tuple[Keyspace, tuple[bytes, ...]] | None:
-    """Answer the batch that a client without a pipeline causes, unless the key is no string."""
+    """Answer one GET and its expiry check; None if the value is a collection or too large."""
     value = keyspace.value_at(state, get.key)
     if value is not None and type(value) is not bytes:
         return None
