@@ -26,6 +26,7 @@ db.put("threads", b"%d" % threading.active_count())
 
 def application(environ, start):
     if environ["PATH_INFO"] != "/":
+        os.mkdir("received" + environ["PATH_INFO"])  # fails if a request arrives twice
         db.put(environ["PATH_INFO"], b"order")
         db.update("count", lambda old: b"%d" % (int(old or 0) + 1))
     start("200 OK", [])
@@ -56,6 +57,7 @@ C_FORK = """
 def serving(name, folder):
     (folder / "app.py").write_text(APP)
     (folder / "serve.py").write_text(UWSGI)
+    (folder / "received").mkdir()
     with socket.create_server(("127.0.0.1", 0)) as listener:
         server = subprocess.Popen(
             [sys.executable, *SERVERS[name].format(listener.fileno()).split()],
@@ -71,18 +73,32 @@ def serving(name, folder):
             server.wait()
 
 
-@pytest.mark.parametrize("name", SERVERS)
-def test_all_requests_are_stored_across_a_reload(tmp_path, name):
-    pytest.importorskip(name.split()[0])
+def get(address, path, retries=3):
+    """Return the pid of the worker that served `path`.
 
-    def request(path):
-        if path == "/500":
-            server.send_signal(signal.SIGHUP)
+    On a reload, each of uWSGI's three workers may drop a connection that it has just accepted.
+    A retry cannot hide a crash in Honu, because the application refuses a repeated write.
+    """
+    try:
         with closing(HTTPConnection(*address, timeout=DEADLINE_S)) as connection:
             connection.request("GET", path)
             with connection.getresponse() as response:
                 assert response.status == 200
                 return int(response.read())
+    except ConnectionResetError:
+        if not retries:
+            raise
+        return get(address, path, retries - 1)
+
+
+@pytest.mark.parametrize("name", SERVERS)
+def test_all_requests_are_stored_across_a_reload(tmp_path, name):
+    pytest.importorskip(name.split()[0])
+
+    def request(path):
+        if path == "/600":
+            server.send_signal(signal.SIGHUP)
+        return get(address, path)
 
     paths = [f"/{n}" for n in range(1000)]
     with ThreadPoolExecutor(4) as pool, serving(name, tmp_path) as (server, address):
