@@ -105,13 +105,22 @@ def test_a_cluster_that_a_loss_saturates_shows_it():
     assert done.value("read_unavailable_s") > 0.5 > done.value("write_unavailable_s")
 
 
-@pytest.mark.parametrize("measures", ["outage", "both"])
-def test_a_cluster_without_room_for_probes_has_the_outage_of_its_workload(measures):
-    load = {"workload": "uniform:reads=0.7,updates=0.3,rate_total=60,keys=50", "clients": 6}
-    options = LOSS | load | {"costs": Costs(Cpu(5_000_000, 5_000_000)), "seconds": 20}
-    done, alone = (simulate("raft:reads=lease", each, **options) for each in (measures, "workload"))
-    assert (done.outage_source, done.recovered) == ("workload", True)
-    assert 0 < done.value("unavailable_s") == alone.value("unavailable_s") < 5
+def test_a_busy_cluster_shows_the_outage_of_one_shard():
+    busy = {"network": "lan", "workload": "transactions:rate_total=150", "clients": 600}
+    crash = during(Crash(at_s=2, for_s=3, host="r2"))
+    done = simulate("ramp", costs=Costs(Cpu(1_600_000, 1_600_000)), **busy | crash)
+    assert done.value("unavailable_s") >= 3
+
+
+def test_a_busy_cluster_shows_an_outage_during_a_lull(tmp_path):
+    trace = tmp_path / "lull.csv"
+    numbers = [n for n in range(2400) if not 2.5 < n / 40 < 6]
+    rows = (f"{n / 40},get,k," if n % 5 < 3 else f"{n / 40},put,k,v{n}" for n in numbers)
+    trace.write_text("\n".join(["time_s,f,key,value", *rows]))
+    crashes = tuple(Crash(at_s=3, for_s=2, host=host) for host in ("r1", "r2"))
+    busy = {"costs": Costs(Cpu(5_000_000, 5_000_000)), "workload": trace, "clients": 6}
+    done = simulate("raft:reads=lease", faults=Schedule(crashes, 5), seconds=60, **busy)
+    assert done.value("unavailable_s") >= 2
 
 
 def test_a_quiet_workload_does_not_replace_the_probes_of_a_slow_cluster():

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from concur.comparison.capacity import Bottleneck, tightest
 from concur.comparison.phases import ByRegion, median_phase
 from concur.comparison.placement import Placement
-from concur.comparison.run import Run, Task, outage_source
+from concur.comparison.run import Run, Task
 from concur.comparison.setting import Setting
 from concur.core.base import Protocol
 from concur.errors import BadInput
@@ -39,8 +39,8 @@ BUSY_SHARE = 0.6
 """A trace is busy at this share of its peak rate."""
 TOO_FEW_REQUESTS = "too few requests followed it; use a higher rate, or a longer run or trace"
 FROM_WORKLOAD = (
-    "Some outages come from the workload's own requests, and depend on its rate: the machine has "
-    "no harmless write for a probe, or probes would overload a server."
+    "This machine has no harmless write for a probe, so outages come from the workload's own "
+    "requests, and depend on its rate."
 )
 OUTAGES = {
     "outage_s": "unavailable_s",
@@ -102,7 +102,7 @@ class Loss(msgspec.Struct, frozen=True):
     @property
     def outage_source(self) -> str:
         """Whose requests gave the outage: "probes" or "workload"."""
-        return outage_source(self.trials or self.runs)
+        return (self.trials or self.runs)[0].outage_source
 
     @property
     def failed_requests(self) -> int | None:

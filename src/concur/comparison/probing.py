@@ -3,15 +3,13 @@
 Probes load the servers too, so every other figure comes from a run without them.
 """
 
-from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from concur.comparison.capacity import FULL, usage
 from concur.comparison.measurement import Measurement
 from concur.comparison.placement import requests_by_region, sampled_commands
 from concur.comparison.setting import Setting
-from concur.core.node import SECOND, seconds
+from concur.core.node import seconds
 from concur.faults.catalogue import ClientCrash, Crash, Partition, RegionDown
 from concur.faults.schedule import Schedule
 from concur.simulate.downtime import KINDS, LOSS_MARGIN, longest_gaps_s, shortest_outages_ns
@@ -19,34 +17,6 @@ from concur.simulate.load import Load
 from concur.simulate.probes.probe import clients_per_probe, shortest_after_loss_ns
 from concur.simulate.probes.prober import Prober
 from concur.simulate.world import World
-
-NEGLIGIBLE_SHARE = 0.05
-"""Probes that add less than this share to the workload's requests are not blamed for overload."""
-
-
-class _BusiestCpu:
-    """Follows the busiest CPU of each second from `from_ns` on, because leadership may move."""
-
-    def __init__(self, world: World, from_ns: int) -> None:
-        self.world, self.from_ns = world, from_ns
-        self._used, self._busy_ns = usage(world), 0
-        world.at(from_ns, self._each_second)
-
-    def is_full(self) -> bool:
-        self._read()
-        return self._busy_ns > FULL * (self.world.now - self.from_ns) > 0
-
-    def _each_second(self, _: None) -> None:
-        self._read()
-        self.world.at(self.world.now + SECOND, self._each_second)
-
-    def _read(self) -> None:
-        before, self._used = self._used, usage(self.world)
-        if self.world.now > self.from_ns:
-            added = (self._used - before).items()
-            self._busy_ns += max(
-                (ns for (resource, _), ns in added if resource == "cpu"), default=0
-            )
 
 
 class Probing(Measurement):
@@ -63,9 +33,6 @@ class Probing(Measurement):
         False if a probe has waited since before the cluster should have settled.
     longest_gap_s_, calm_gap_s_ : dict
         The longest wait of a probe after the first fault and before it, for "read" and "write".
-    overloaded_ : bool
-        Whether the probes helped to fill a server's CPU, so that their waits overstate the outage.
-        It is False if some region's reads or writes are too rare to replace their probe.
     """
 
     def __init__(self, *arguments: Any, given: Setting, least_s: float, **options: Any) -> None:
@@ -90,7 +57,6 @@ class Probing(Measurement):
         prober, samples = self._prober, self.samples_
         faults_ns = [self.origin_ns_ + seconds(fault.at_s) for fault in self.schedule_.faults]
         prober.start(faults_ns, self.history_ if self.record else None)
-        busiest = _BusiestCpu(world, min(faults_ns))
         served_from_ns = end_ns
         if _keeps_servers_down(self.schedule_, (end_ns - self.origin_ns_) / 1e9):
             # Service may stop as late as a failover after the loss, when a lease expires.
@@ -102,18 +68,8 @@ class Probing(Measurement):
         prober.stop()
         samples.to_ns = max(min(world.now, end_ns), samples.from_ns)
         self._read_probes()
-        is_replaceable = load.open_loop and self._adds_to_denser_load(busiest.from_ns)
-        self.overloaded_ = is_replaceable and busiest.is_full()
         if self._must_heal():
             super()._drive(world, load, max(end_ns, world.now))
-
-    def _adds_to_denser_load(self, from_ns: int) -> bool:
-        """Return whether the probes add noticeable load, yet none sends more than its clients."""
-        probes, regions = self._prober.probes, self.given.client_groups()
-        later = (r for r in self.samples_.requests() if r.due_ns >= from_ns)
-        requests = Counter((regions[r.client], bool(r.read)) for r in later)
-        is_noticeable = sum(probe.sent for probe in probes) > NEGLIGIBLE_SHARE * requests.total()
-        return is_noticeable and all(p.sent <= requests[p.region, p.read] for p in probes)
 
     def _shortest_after_loss_ns(self) -> list[int]:
         """Return the shortest outages. The workload adds to the probes' few calm requests."""

@@ -18,7 +18,7 @@ from concur._internal.parameters import changed_parameters
 from concur.comparison.capacity import Bottleneck, tightest
 from concur.comparison.losses import Loss, losses_of
 from concur.comparison.phases import PHASES, ByRegion, Phase, median_phase, medians_by_region
-from concur.comparison.run import Run, outage_source
+from concur.comparison.run import Run
 from concur.comparison.setting import Setting
 from concur.comparison.sweep import Sweep
 from concur.core.base import Protocol
@@ -133,7 +133,7 @@ class Row(msgspec.Struct, frozen=True):
     @property
     def outage_source(self) -> str:
         """Whose requests gave the downtime: "probes", which run only with faults, or "workload"."""
-        return outage_source(self.runs)
+        return self.runs[0].outage_source
 
     @property
     def failed_requests(self) -> int | None:

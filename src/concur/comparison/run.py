@@ -204,11 +204,6 @@ def shortest_outage_s(runs: Iterable[Run], metric: str = "unavailable_s") -> flo
     return max((s for kind, s in each if metric.startswith((kind, "unavailable"))), default=0.0)
 
 
-def outage_source(runs: Iterable[Run]) -> str:
-    """Return "probes" if they gave the downtime of all `runs`, and otherwise "workload"."""
-    return "probes" if all(one.outage_source == "probes" for one in runs) else "workload"
-
-
 def run(task: Task) -> Run:
     """Simulate, check and summarise one run. With faults, a second simulation has the probes."""
     if task.is_probed and task.measures == "outage":
@@ -280,11 +275,8 @@ def _run_outage(task: Task) -> Run:
     """Return a trial that ends once service is back, and so has no settled latency or headroom.
 
     Its other figures cover that short time, and those per command include the probes' work.
-    If the probes overload the cluster, a whole run of the workload takes its place.
     """
     done = _probe(task, task.setting.seconds)
-    if alone := _without_probes(task, done):
-        return alone
     samples, origin_ns = done.samples_, done.origin_ns_
     span_ns = max(samples.to_ns - origin_ns, 1)
     measured = [r for r in samples.requests() if samples.from_ns <= r.due_ns <= samples.to_ns]
@@ -309,17 +301,6 @@ def _run_outage(task: Task) -> Run:
         read_replica_regions=task.setting.read_replicas,
     )
     return _with_probes(trial, done)
-
-
-def _without_probes(task: Task, done: Probing) -> Run | None:
-    """Return a run with the workload's own outage, if the probes of `done` overloaded the cluster.
-
-    After a loss, the workload must show that service resumed.
-    """
-    if not done.overloaded_ or done.violations_ or done.verdict_.valid is False:
-        return None
-    alone = _run_once(msgspec.structs.replace(task, measures="workload"))
-    return alone if alone.recovered or alone.valid is False or not task.lost else None
 
 
 def _with_probes(result: Run, done: Probing) -> Run:
@@ -397,8 +378,7 @@ def _run_once(task: Task) -> Run:
         return result
     # The probes go on for as long as the workload had trouble.
     least_s = _last_trouble_s(done, requests.informed)
-    probed = _probe(task, max(result.seconds, task.setting.warmup_s), least_s)
-    return _without_probes(task, probed) or _with_probes(result, probed)
+    return _with_probes(result, _probe(task, max(result.seconds, task.setting.warmup_s), least_s))
 
 
 def _summarise(task: Task, checked: Measurement, done: Measurement, requests: _Requests) -> Run:

@@ -45,7 +45,6 @@ class _SimulatedProbe(Probe):
     def __init__(self, region: str, read: bool, pace: Pace, shard: int, key: str) -> None:
         super().__init__(region, read, pace)
         self.shard, self.key = shard, key
-        self.sent = 0  # the number of its requests
         self.in_flight: dict[str, dict[int, _Sent]] = {}  # by client node and operation
         self.overdue: _Sent | None = None  # the workload's request whose keys it is trying
 
@@ -173,7 +172,6 @@ class Prober(Observer):
 
     def _invoke(self, probe: _SimulatedProbe, id: str) -> None:
         machine, now, op = self.machine, self.world.now, next(self._numbers)
-        probe.sent += 1
         key = probe.key
         if machine.name == "transactions":  # those on one key would abort each other
             key = probe_key(op, probe.shard, self._shards)
