@@ -38,6 +38,12 @@ def test_table_prints_only_the_metrics_and_the_losses():
     assert "expected only one" in refused("compare", "--table", "--json")
 
 
+def test_table_names_a_skipped_protocol_on_stderr():
+    done = concur("compare", "raft", "paxos", *FAR, "--table")
+    assert "Skipped: paxos (no log)" in done.stderr
+    assert "paxos" not in done.stdout
+
+
 def test_the_answer_comes_first_and_everything_fits_80_columns():
     lines = concur("compare", *FAR, "--seeds", "0:4", "--details").stdout.splitlines()
     assert lines[0].startswith("Lowest median latency: ")

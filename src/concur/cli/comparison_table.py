@@ -83,13 +83,7 @@ def print_comparison(found: Results, details: bool = True) -> None:
     notes += [f"Not injected: {line}" for line in found.left_out]
     for line in notes:
         _paragraph(console, line, "dim")
-    skipped = {
-        name: why for name, why in found.skipped.items() if not why.endswith(ONLY_TRANSACTIONS)
-    }
-    if transactional := [name for name in found.skipped if name not in skipped]:
-        _paragraph(console, f"Only for transactions: {', '.join(transactional)}", "dim")
-    if skipped:
-        _paragraph(console, _skipped(skipped, console.width), "dim")
+    _print_skipped(console, found)
 
 
 def print_table(found: Results) -> None:
@@ -103,6 +97,17 @@ def print_table(found: Results) -> None:
         _paragraph(console, f"{name}: {changed}", "dim")
     for line in found.left_out:
         _paragraph(console, f"Not injected: {line}", "dim")
+    _print_skipped(err(), found)
+
+
+def _print_skipped(console: Console, found: Results) -> None:
+    skipped = {
+        name: why for name, why in found.skipped.items() if not why.endswith(ONLY_TRANSACTIONS)
+    }
+    if transactional := [name for name in found.skipped if name not in skipped]:
+        _paragraph(console, f"Only for transactions: {', '.join(transactional)}", "dim")
+    if skipped:
+        _paragraph(console, _skipped(skipped, console.width), "dim")
 
 
 def _other_tables(console: Console, found: Results, details: bool) -> None:
