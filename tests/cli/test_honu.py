@@ -167,6 +167,12 @@ def test_serve_passes_on_its_options(tmp_path):
         assert message in refused("honu", "serve", str(tmp_path), "--listen", ANY_PORT, *options)
 
 
+def test_a_refused_policy_says_that_the_database_has_the_default(tmp_path):
+    honu.open(tmp_path).close()
+    with pytest.raises(BadInput, match="the database has the default; pass reconfigure"):
+        honu.open(tmp_path, conflicts="clock")
+
+
 def test_serve_can_have_the_policy_of_a_program_in_every_namespace(tmp_path):
     with serving(tmp_path, "--conflicts", "clock"):
         pass

@@ -272,7 +272,7 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["-h", "--help"]},
     epilog="Examples:\n\nconcur plan\n\n"
-    "concur compare --network wan-5 --faults leader-crash --html report.html",
+    "concur compare --network wan-5 --faults leader-crash",
 )
 
 

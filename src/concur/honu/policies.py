@@ -140,6 +140,8 @@ def differences(old: Settings, new: Settings) -> list[tuple[str, Any, Any]]:
 def _shown(setting: str | Mapping[bytes, object]) -> object:
     if isinstance(setting, str):
         return repr(setting)
+    if not setting:
+        return "the default"
     names: dict[object, str] = {Conflicts(each): each for each in RESOLUTIONS}
     return {_prefix(prefix): names.get(policy, policy) for prefix, policy in setting.items()}
 

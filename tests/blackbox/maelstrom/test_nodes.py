@@ -297,6 +297,7 @@ def test_a_seed_repeats_the_requests(trial):
     [
         ({"workload": "bank"}, "expected one of echo"),
         ({"command": "./absent"}, "no such program"),
+        ({"command": "."}, "it is a directory"),
         ({"command": NODE}, "chmod"),
         ({"consistency_models": "nice"}, "nice"),
         ({"key_count": 0}, "key count"),

@@ -124,6 +124,8 @@ def _resolved(command: FilePath | Sequence[FilePath]) -> list[str]:
     words = [command] if isinstance(command, str | os.PathLike) else command or [""]
     program, *arguments = (os.fspath(word) for word in words)
     if not (path := program if os.path.isfile(program) else shutil.which(program)):
+        if os.path.isdir(program):
+            raise BadInput(f"cannot run {program!r}: it is a directory; name the executable file")
         raise BadInput(f"cannot run {program!r}: no such program")
     if not os.access(path, os.X_OK):
         raise BadInput(f"cannot run {program!r}: it is not executable; use chmod +x")
