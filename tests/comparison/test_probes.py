@@ -105,6 +105,15 @@ def test_a_cluster_that_a_loss_saturates_shows_it():
     assert done.value("read_unavailable_s") > 0.5 > done.value("write_unavailable_s")
 
 
+@pytest.mark.parametrize("measures", ["outage", "both"])
+def test_probes_do_not_prolong_the_outage_of_a_nearly_full_cluster(measures):
+    load = {"workload": "uniform:reads=0.7,updates=0.3,rate_total=60,keys=50", "clients": 6}
+    options = LOSS | load | {"costs": Costs(Cpu(5_000_000, 5_000_000)), "seconds": 20}
+    done, alone = (simulate("raft:reads=lease", each, **options) for each in (measures, "workload"))
+    assert (done.outage_source, done.recovered) == ("probes", True)
+    assert 0.5 < done.value("unavailable_s") <= alone.value("unavailable_s") < 5
+
+
 def test_a_busy_cluster_shows_the_outage_of_one_shard():
     busy = {"network": "lan", "workload": "transactions:rate_total=150", "clients": 600}
     crash = during(Crash(at_s=2, for_s=3, host="r2"))

@@ -15,6 +15,7 @@ cdef class World:
     cdef tuple _transmit_hooks, _effect_hooks
     cdef public list violations
     cdef public dict places, twins
+    cdef public set probe_clients
     cdef long long _sequence, _stale, _stale_max
     cdef EventQueue _queue
     cdef list _folds

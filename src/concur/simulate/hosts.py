@@ -596,7 +596,8 @@ class Host:
             return
         if source:
             size = detail
-            self.clock += (slot.receive_ns + size * slot.byte_ps // 1000) * self.slow
+            factor = self._cpu_factor(source) if world.probe_clients else self.slow
+            self.clock += (slot.receive_ns + size * slot.byte_ps // 1000) * factor
             if slot.thrifty is not None:
                 slot.thrifty.on_message(source)
         elif type(payload) is Task:
@@ -628,6 +629,15 @@ class Host:
             for name in node.broken_invariants():
                 world.violate(name, f"broken by {event_of(envelope)}", slot.id)
 
+    def _cpu_factor(self, address: str) -> int:
+        """Return the multiple of its usual CPU time that a message from or to `address` takes.
+
+        A probe's message takes only the time that a slow CPU adds. It still waits in the inbox,
+        so it shows an overload without causing one.
+        """
+        is_probe = address.partition("/")[0] in self.world.probe_clients
+        return self.slow - 1 if is_probe else self.slow
+
     def _fail_stop(self, epoch: int) -> None:
         if epoch == self.epoch:
             self.world.count["faulty replicas that stopped"] += 1
@@ -651,8 +661,11 @@ class Host:
                 if effect.message is not message:  # type: ignore[union-attr]
                     message = effect.message  # type: ignore[union-attr]
                     size = len(encode(message))
-                    cost_ns = (slot.send_ns + size * slot.byte_ps // 1000) * self.slow
-                self.clock = clock = self.clock + cost_ns
+                    cost_ns = slot.send_ns + size * slot.byte_ps // 1000
+                factor = self.slow
+                if world.probe_clients and type(effect) is Send:
+                    factor = self._cpu_factor(effect.to)
+                self.clock = clock = self.clock + cost_ns * factor
                 if hold:
                     self.buffer.append((slot, effect, size, None, clock))
                 elif kind is Send:

@@ -178,6 +178,7 @@ class World:
         self.overloaded_ns = -1
         """When a replica last reported a full queue."""
         self.places: dict[str, NodeSlot] = {}
+        self.probe_clients: set[str] = set()  # the nodes of `concur.simulate.probes`
         self.hosts: dict[str, Host] = {}
         self.twins: dict[str, str] = {}
         self.originals: dict[str, str] = {}  # for the host of each twin, the host that it copies

@@ -1,7 +1,8 @@
 """Run a probe for the reads and one for the writes of each client region, on every shard.
 
 A probe has client nodes of its own, on the hosts of the workload's clients. So it has their
-timeouts, and the faults of their links and clocks.
+timeouts, and the faults of their links and clocks. Servers receive and answer its requests at no
+CPU cost, because its retries would otherwise prolong the outage of a nearly full cluster.
 
 A failure may block only some keys: those of one partition, or of a dead replica's commands. When a
 request of the workload is overdue, its region's probe therefore tries the same keys. If the probe
@@ -94,6 +95,7 @@ class Prober(Observer):
         id = f"probe{len(self._probe_of) + 1}"
         slot = world.places[id] = NodeSlot(neighbour.host, id, role, world.costs.of(role.cost))
         neighbour.host.places.append(slot)
+        world.probe_clients.add(id)
         self._probe_of[id], probe.in_flight[id] = probe, {}
         if world.costs.gateway is not None:
             world.serving.connect_like(slot, neighbour)
