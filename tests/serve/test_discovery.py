@@ -47,8 +47,11 @@ def test_only_an_explicit_url_may_name_a_module_to_import(listener):
 
 
 def test_the_benchmark_imports_no_module_that_a_url_names(listener):
-    with pytest.raises(BadInput, match="give the node file"):
-        asyncio.run(connector(f"http://{listener}")())
+    async def machine_name():
+        async with await connector(f"http://{listener}")() as client:
+            return client.machine.name
+
+    assert asyncio.run(machine_name()) == "transactions"
 
 
 def test_the_description_is_not_fetched_through_a_proxy(listener, monkeypatch):

@@ -14,12 +14,10 @@ from pathlib import Path
 from typing import Any
 
 from concur.errors import BadInput, DefiniteError, IndefiniteError, whole
-from concur.machines import machine as machine_named
-from concur.machines.transactions import VALUE_LENGTH_MAX
+from concur.machines.transactions import VALUE_LENGTH_MAX, Transactions
 from concur.serve.client import AsyncClient
 from concur.serve.config import read_any, read_own
 from concur.serve.load.bench import Bench, Plan, Progress, Run
-from concur.serve.members.description import discover
 from concur.serve.shards.layout import is_interactive
 from concur.serve.shards.session import KEYS_MAX, WRITTEN_BYTES_MAX, AsyncTransaction
 
@@ -179,18 +177,10 @@ def connector(where: str, node: str | None = None) -> Connect:
             return partial(AsyncClient.connect, where, tls=tls, name=config.node)
     if Path(where).is_file() and (login := read_any(where).login()):
         return partial(AsyncClient.connect, where, name=login.name, password=login.password)
-    return partial(AsyncClient.connect if Path(where).exists() else _connect_to_url, where)
-
-
-async def _connect_to_url(url: str) -> AsyncClient:
-    """Connect without importing a module that the server names."""
-    machine = (await discover(url)).machine
-    if ":" in machine and machine != "concur.machines.transactions:Transactions":
-        raise BadInput(
-            f"{url}: runs the machine {machine!r:.200}, which is not built in; give the node file "
-            "in place of the URL"
-        )
-    return await AsyncClient.connect(url, machine=machine_named(machine))
+    if Path(where).exists():
+        return partial(AsyncClient.connect, where)
+    # Without a machine, the client would import whichever module the server names.
+    return partial(AsyncClient.connect, where, machine=Transactions())
 
 
 async def bench(
