@@ -159,3 +159,59 @@ def test_a_django_project_keeps_one_copy_of_its_modules(tmp_path):
     }
     write_files(tmp_path, files)
     subprocess.run([sys.executable, tmp_path / "runs.py"], check=True, timeout=120)
+
+
+DJANGO_SERVERS = """
+import asyncio, os
+
+async def idle():
+    await asyncio.Future()
+
+async def site():
+    import django
+    os.environ["DJANGO_SETTINGS_MODULE"] = "settings"
+    django.setup()
+    await idle()
+
+async def worker():
+    import orders
+    await idle()
+"""
+
+DJANGO_KILLS = """
+import asyncio, warnings
+from concur.testing import Hosts
+
+def run(restart=None, **servers):
+    async def operator():
+        if restart:
+            hosts.restart(restart)
+        await asyncio.sleep(1)
+
+    with Hosts() as hosts, warnings.catch_warnings(record=True) as caught:
+        for name, function in servers.items():
+            hosts.server(name, f"launcher:{function}")
+        hosts.client("operator", operator)
+        hosts.run()
+    return "".join(str(each.message) for each in caught)
+
+assert not run("a", a="worker")  # Django is not set up yet
+assert "all starts of 'a' share" in run("a", a="site")
+assert "all starts of 'a' share" in run("a", a="worker")
+assert "all starts of 'a', 'b' share" in run(a="site", b="site")
+assert not run("b", a="site", b="idle")
+assert "'ignore:Django loads only once'" in run("a", a="site")
+warnings.filterwarnings("ignore", "Django loads only once")
+assert not run("a", a="site")
+"""
+
+
+def test_a_run_warns_if_a_django_project_survives_a_kill_or_is_on_two_servers(tmp_path):
+    files = {
+        "settings.py": "",
+        "orders.py": "pending = []",
+        "launcher.py": DJANGO_SERVERS,
+        "runs.py": DJANGO_KILLS,
+    }
+    write_files(tmp_path, files)
+    subprocess.run([sys.executable, tmp_path / "runs.py"], check=True, timeout=120)

@@ -117,6 +117,7 @@ class Hosts:
         main : function or str
             It takes no arguments, and must not return. With a name such as "shop.main:serve",
             each start imports your own modules afresh, so their globals do not survive a kill.
+            Those of a Django project do, and `run` warns of that.
             An `async def` runs on the host's event loop, and a plain `def` in a thread.
         region : str, optional
             A region of the network. By default, hosts take the regions in turn.
@@ -160,8 +161,8 @@ class Hosts:
         """Run until every client has returned, and return their results, the faults and the errors.
 
         Raises the first exception of any host, or `HostsStuck` at the time limit. Warns if `faults`
-        were asked for, but the hosts exchanged nothing that one could hit, and if a `lose_reply`
-        lost nothing.
+        were asked for, but the hosts exchanged nothing that one could hit, if a `lose_reply`
+        lost nothing, and if a host given by name shares a Django project with another start.
 
         Parameters
         ----------
@@ -197,6 +198,14 @@ class Hosts:
             self._faults = None
         if self._script is not None and self._script.steps is not None:
             return run  # shrinking leaves out faults on purpose
+        if names := runner.hosts_sharing_django():
+            message = (
+                f"Django loads only once, so all starts of {', '.join(map(repr, names))} share the "
+                "globals of its project and of the modules beside it, which can hide lost data; "
+                "keep state in the database, or reset it in a host function that has a top-level "
+                "module of its own, then add the warning filter 'ignore:Django loads only once'"
+            )
+            warnings.warn(message, InputWarning, stacklevel=2)
         if kinds and not any(fault.seeded and fault.met_traffic for fault in run.faults_):
             message = "no fault of the seed met traffic; make the clients send more requests"
             warnings.warn(message, InputWarning, stacklevel=2)

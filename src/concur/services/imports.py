@@ -38,6 +38,7 @@ class ModuleCopies:
         """Those that a host has imported. The others, such as the test itself, stay in place."""
         self._active: object = None
         self._stored: dict[object, dict[str, ModuleType]] = {}
+        self._imported: dict[object, set[str]] = {}
 
     def install(self, patches: Patches) -> None:
         """Take effect until `patches` closes, and then restore the test's modules."""
@@ -47,6 +48,10 @@ class ModuleCopies:
                 importlib.import_module("importlib._bootstrap"), "_gcd_import", self._load
             )
             patches.method(builtins, "__import__", self._import)
+
+    def uses_django(self, owner: object) -> bool:
+        """Return whether `owner` imported Django or its project, of which it got no copy."""
+        return any(map(self._own.is_kept_by_django, self._imported.get(owner, ())))
 
     def _load(self, real: Any, name: str, package: Any = None, level: int = 0) -> Any:
         self._prepare(package if level else name)
@@ -66,10 +71,12 @@ class ModuleCopies:
 
     def _prepare(self, module: str) -> None:
         """Make an import of `module` find the running process's copy, or else load one."""
-        package = module.partition(".")[0]
+        package, owner = module.partition(".")[0], self._owner()
+        if owner is not None:
+            self._imported.setdefault(owner, set()).add(package)
         if package in self._packages:
-            self._activate(self._owner())
-        elif (owner := self._owner()) is not None and package in self._own:
+            self._activate(owner)
+        elif owner is not None and package in self._own:
             self._activate(owner)
             self._packages.add(package)
             self._stored[None].update(self._remove([package]))

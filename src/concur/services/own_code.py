@@ -25,6 +25,12 @@ class OwnCode:
         folder = self._folder(package)
         return folder is not None and folder not in map(self._folder, _django_packages())
 
+    def is_kept_by_django(self, package: str) -> bool:
+        """Return whether `package` is a Django that is set up, or is shared for its sake."""
+        if package == "django":
+            return bool(_django_packages())
+        return package not in self and self._folder(package) is not None
+
     def _folder(self, package: str) -> Path | None:
         """Return the folder that holds `package`, or None if it is a library or is missing."""
         if package not in self._folders and not is_library(package, ""):

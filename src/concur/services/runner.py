@@ -181,6 +181,8 @@ class Runner:
             if isinstance(host.declared.main, str)
         }
         """The package of each host that is given by name, by the host's address."""
+        self._own = OwnCode(set(self._copied.values()))
+        self._modules = ModuleCopies(self._own, self._running_copy)
         self.network.on_refusal, self.network.on_use = self._on_refusal, self._check_owner
         self._error: BaseException | None = None
         self._finished_s: float | None = None
@@ -197,16 +199,15 @@ class Runner:
         """Run until the clients have returned. Raises the first error of any host."""
         self._checks_asserts = check_asserts
         preload_libraries()
-        own = OwnCode(set(self._copied.values()))
         with Patches() as stack:
-            separate_tables(stack, own, self._running_copy)
+            separate_tables(stack, self._own, self._running_copy)
             start_redis = self._redis_starter() if clusters else None
             stack.enter_context(Sandbox(self.clock, self.result.seed)).on_escape = self._on_escape
             simulate_threads(stack, self.scheduler)
             watch_logged_errors(stack, self._on_logged_error)
             if check_asserts:
                 watch_raised(stack, self._on_raised)
-            ModuleCopies(own, self._running_copy).install(stack)
+            self._modules.install(stack)
             replace_metrics(stack, self._running_process, self._running_copy)
             stack.method(socket, "gethostname", lambda real: self.running_host() or real())
             stack.method(socket, "getfqdn", _getfqdn)
@@ -226,6 +227,14 @@ class Runner:
             if errors := self.result.describe_errors():
                 self._error.add_note(errors)
             raise self._error
+
+    def hosts_sharing_django(self) -> list[str]:
+        """Return the named hosts whose Django project survived a kill, or ran on two servers."""
+        users = [process for process in self.processes if self._modules.uses_django(process)]
+        killed = {process.ip for process in users if process in self.killed}
+        servers = {process.ip for process in users} & {host.ip for host in self._servers}
+        affected = killed | servers if len(servers) > 1 else killed
+        return sorted(map(self.network.name_of, affected))
 
     def _redis_starter(self) -> Callable[[ExitStack, dict[str, int]], None]:
         """Import the server, which only runs with Redis need, before entering the sandbox."""
