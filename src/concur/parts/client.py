@@ -56,6 +56,8 @@ DEADLINE_PASSED = "deadline passed"
 """Prefixes of the errors of requests that ran into a limit. Drivers count these errors."""
 CONFLICT = "aborted by conflicts"
 """The prefix of the error of a transaction that aborted too often."""
+CONTENDED = "gave up under contention"
+"""The prefix of the error with which an obstruction-free protocol yields to another command."""
 FORGOTTEN = "the coordinator has forgotten the transaction"
 """The prefix of the error of a transaction that took so long that its outcome was discarded."""
 

@@ -1,7 +1,7 @@
 """Decide whether a slow or failed request shows that a protocol is stuck.
 
 The property is `every_command_completes_after_healing`: once all faults are over, a request is
-answered within the liveness bound. Six kinds of failure are not the protocol's fault.
+answered within the liveness bound. Seven kinds of failure are not the protocol's fault.
 
 * **Overload.** A request that a full queue rejects is not a violation. Neither is one that times
   out while queues are full and other requests are answered, or while a shared link is congested.
@@ -10,6 +10,8 @@ answered within the liveness bound. Six kinds of failure are not the protocol's 
   take turns. One may time out while the others are answered slowly enough to explain its wait.
 * **Conflicts.** A transaction that aborted too often has its answer. A lock that is never released
   looks the same, so the run ends with a lone request, which has no such excuse (`refusal`).
+* **Contention.** An obstruction-free protocol may end a request as `CONTENDED`, within the bound.
+  A lone write and a lone read must then succeed, even in a run without faults.
 * **A short history.** A slow transaction may end as `FORGOTTEN`. A lone one must then succeed.
 * **A short deadline.** With `deadline_s` below its default, single timeouts are expected. The run
   is then in violation only if no request at all is answered for the whole bound. Even that is not
@@ -25,7 +27,7 @@ from typing import Any
 from concur.core.node import seconds
 from concur.core.sessions import SESSIONS_MAX
 from concur.effects import Definite, Indefinite, Ok, Outcome
-from concur.parts.client import CONFLICT, DEADLINE_PASSED, FORGOTTEN, OVERLOADED
+from concur.parts.client import CONFLICT, CONTENDED, DEADLINE_PASSED, FORGOTTEN, OVERLOADED
 from concur.parts.parameters import BatchedProtocol, LogProtocol
 from concur.parts.profile import Profile
 from concur.simulate.metrics import Samples
@@ -37,6 +39,7 @@ ROUND_TRIPS_TO_RETRY = 10
 """Round trips that a deadline must allow, beyond two retries, for timeouts to mean anything."""
 BACKLOG_NS = seconds(1)
 """A shared link is congested from a backlog of this length until that has drained."""
+CONTENTION_ADVICE = f"if it gives up on a conflict by design, begin the error with {CONTENDED!r}"
 
 
 def is_overload(outcome: Outcome) -> bool:
@@ -47,6 +50,11 @@ def is_overload(outcome: Outcome) -> bool:
 def is_timeout(outcome: Outcome) -> bool:
     """Return whether the client gave up at its deadline."""
     return not isinstance(outcome, Ok) and outcome.error.startswith(DEADLINE_PASSED)
+
+
+def is_contended(outcome: Outcome | None) -> bool:
+    """Return whether the client declared that it gave up because of a concurrent command."""
+    return isinstance(outcome, Definite | Indefinite) and outcome.error.startswith(CONTENDED)
 
 
 class Liveness:
@@ -95,6 +103,10 @@ class Liveness:
         elif isinstance(outcome, Definite) and outcome.error.startswith((OVERLOADED, CONFLICT)):
             self.refusal = f"{command}, sent alone at {_s(sent_ns)}: {outcome.error}", client
             self.had_conflicts |= outcome.error.startswith(CONFLICT)
+        elif is_contended(outcome) and time - sent_ns <= self.bound_ns:
+            self.refusal = f"{command}, sent alone at {_s(sent_ns)}: {CONTENDED}", client
+            self.had_backlog = True
+            self.world.count[f"requests that {CONTENDED}"] += 1
         elif self._fails_over(client, sent_ns, outcome, time):
             self.refusal = f"{command}, sent alone at {_s(sent_ns)}, failed again", client
             self.had_backlog |= self._can_retry
@@ -112,6 +124,9 @@ class Liveness:
         elif not isinstance(outcome, Definite) or self.world.protocol.tags.runs_machine:
             # Where a single value is decided, a definite "another one won" is an answer.
             what = f"failed after {_s(time - sent_ns)}: {outcome.error}"
+            is_prompt = not is_timeout(outcome) and time - sent_ns <= self.bound_ns
+            if is_prompt and not isinstance(self.world.protocol, Profile):
+                what += f"; {CONTENTION_ADVICE}"
             self._report(client, command, sent_ns, what)
 
     def still_waiting(self, client: str, command: Any, sent_ns: int) -> None:

@@ -28,6 +28,7 @@ from concur.parts.switching import SwitchOrder
 from concur.parts.transfer import TakeSnapshot
 from concur.properties import malformed_decision
 from concur.protocols import as_protocol
+from concur.simulate.liveness import is_contended
 from concur.stepping.cluster import Cluster, InFlight, NodeSlot, Violated, Watcher
 from concur.stepping.reach import Reach
 from concur.workloads import default_machine, default_workload, require_served
@@ -43,6 +44,8 @@ CHECK_S_MAX = 10.0
 SPARES = 2
 """The number of spare replicas, if the protocol supports membership changes."""
 RESTORE_ATTEMPTS = 3
+LONE_ATTEMPTS = 10
+"""Even a lone command may lose to a ballot that an earlier one left behind."""
 SNAPSHOT_CHANCE = 1 / 200
 """The probability, before each choice, of asking a replica for a snapshot."""
 ANNOUNCE_CHANCE = 1 / 100
@@ -254,7 +257,8 @@ class Walk:
         """Heal all faults, complete pending operations, and run one more command per client.
 
         With `refusals`, a definite rejection also counts as a reply, because a limit may have been
-        reached. Raises Violated if an operation does not complete or a property is broken.
+        reached. A client that gave up under contention must succeed alone. Raises Violated if an
+        operation does not complete or a property is broken.
         """
         while self.down:
             self._restart()
@@ -276,6 +280,9 @@ class Walk:
         cluster.run(lambda: not self._pending, FINISH_NS, FINISH_STEPS)
         for client, op in last.items():
             outcome = cluster.outcomes.get((client, op))
+            which = "a command"
+            if is_contended(outcome) and not self._pending:
+                which, outcome = "a lone command", self._ask_alone(client)
             # In single-value consensus, most proposals lose.
             may_reject = refusals or not self.tags.runs_machine
             if type(outcome) is not Ok and not (may_reject and type(outcome) is Definite):
@@ -283,9 +290,19 @@ class Walk:
                 why = getattr(outcome, "error", "") or "timed out"
                 raise Violated(
                     "commands_complete_after_healing",
-                    f"a command submitted after all faults had healed ended with {got}: {why}",
+                    f"{which} submitted after all faults had healed ended with {got}: {why}",
                     client,
                 )
+
+    def _ask_alone(self, client: str) -> Outcome | None:
+        """Submit commands one by one while `client` gives up, and return the last outcome."""
+        for _ in range(LONE_ATTEMPTS):
+            op = self.ask(client)
+            self.cluster.run(lambda: not self._pending, FINISH_NS, FINISH_STEPS)
+            outcome = self.cluster.outcomes.get((client, op))
+            if not is_contended(outcome):
+                break
+        return outcome
 
     # --- clients --------------------------------------------------------------------------------
 

@@ -1,5 +1,6 @@
 """Checks that report on the shared random walks: step rules, properties and handler coverage."""
 
+from concur.simulate.liveness import CONTENTION_ADVICE
 from concur.testing.checks.subject import Subject
 
 LIVE = (
@@ -132,7 +133,8 @@ def commands_complete_after_healing(subject: Subject) -> None:
     """Once all nodes are up and no more messages are lost, every command completes."""
     fix = (
         "use a timer to resend lost messages, and set it again in @on(Start); "
-        "retry a command that loses a conflict, without applying it twice"
+        "retry a command that loses a conflict, without applying it twice, "
+        f"or, {CONTENTION_ADVICE}"
     )
     _hold(subject, LIVE, fix)
 
