@@ -98,7 +98,7 @@ def test_no_command_or_field_appears_without_a_level():
         (r.SetAdd(b"s", (b"m",)), ANNOUNCED),
         (r.InDatabase(1, SET), COLLECTIONS),
     ],
-    ids=repr,
+    ids=lambda value: f"{value!r:.200}",
 )
 def test_a_level_covers_options_and_the_commands_of_a_transaction(command, level):
     assert REDIS.level_of([r.Get(b"k"), command]) == level
