@@ -106,6 +106,26 @@ def test_a_small_write_overtakes_a_large_transfer_in_the_other_direction():
     assert line.wait(lambda: current(line.nodes["r2"].table, qualify("note"))) < 10
 
 
+def test_exchanges_are_skipped_only_while_the_link_is_congested():
+    line = Line(8e3, 0.05)
+    fired, fire = [], line.fire
+
+    def record(node, timer):
+        fired.append(timer[0])
+        fire(node, timer)
+
+    line.fire = record
+    line.write("r2", ["photo"], 100_000)
+    line.wait(line.agree)
+    assert "skip" in fired
+    line.wait(lambda: not any(node.congested for node in line.nodes.values()), limit_s=60)
+    line.pause(1)
+    fired.clear()
+    line.write("r1", ["note"], 10)
+    line.wait(line.agree, limit_s=5)
+    assert "skip" not in fired
+
+
 def test_parcels_take_turns_in_a_small_memory(monkeypatch):
     monkeypatch.setattr(parcels, "PARCELS_BYTES_MAX", 250_000)
     line = Line(1e6, 0.05, replicas=3)
