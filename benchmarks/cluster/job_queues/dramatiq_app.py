@@ -9,7 +9,7 @@ from dramatiq.results.backends.redis import RedisBackend
 
 from benchmarks.cluster.job_queues import job
 
-broker = RedisBroker(url=job.URL)
+broker = RedisBroker(url=f"{job.URL}?socket_timeout=30")  # as the guide to job queues advises
 broker.add_middleware(Results(backend=RedisBackend(url=job.URL), store_results=True))
 dramatiq.set_broker(broker)
 perform = dramatiq.actor(job.perform, min_backoff=100, max_backoff=1000)
