@@ -33,7 +33,8 @@ class Server(Node["Yielding"]):
 
     @on(Attempt)
     def attempt(self, source, message):
-        if self.current or self.params.stuck:
+        is_write = not self.machine.read_only(self.machine.decode(message.body))
+        if self.current or self.params.stuck or (is_write and self.params.no_writes):
             self.send(source, Answer(message.op, None))
         else:
             self.current = source, message
@@ -66,6 +67,7 @@ class Yielding(Protocol):
     error: str = parameter(default=DECLARED, doc="the error of a refused command")
     definite: bool = parameter(default=False, doc="whether that error is definite")
     stuck: bool = parameter(default=False, doc="whether to refuse every command")
+    no_writes: bool = parameter(default=False, doc="whether to refuse every write")
 
     def roles(self):
         client = Role("client", Caller, "c", "clients", place="client", cost="client")
@@ -95,6 +97,13 @@ def test_declared_contention_is_excused_and_counted(definite):
 @pytest.mark.parametrize("definite", [False, True])
 def test_a_lone_command_must_still_succeed(definite):
     protocol = Yielding(definite=definite, stuck=True)
+    assert "sent alone" in simulate(protocol).violations_[0].reason
+    with pytest.raises(Violated, match="a lone command"):
+        walk(protocol)
+
+
+def test_a_lone_read_does_not_excuse_a_write():
+    protocol = Yielding(no_writes=True)
     assert "sent alone" in simulate(protocol).violations_[0].reason
     with pytest.raises(Violated, match="a lone command"):
         walk(protocol)

@@ -232,7 +232,7 @@ def _campaign(protocol: "Protocol", seeds: range, **arguments: Any) -> "Campaign
 
 COVERAGE_NOTES = {
     "operations: fail": "had no effect, such as a rejected command or a failed compare-and-set",
-    "operations: info": "outcome unknown, because the client crashed or timed out",
+    "operations: info": "outcome unknown, because the client crashed, timed out or gave up",
     "runs made longer": "rerun to reach --commands-min; only the longer run is counted",
 }
 """Notes printed below the coverage table, for rows whose names are not self-explanatory."""

@@ -72,7 +72,7 @@ class Liveness:
         self.violation: tuple[str, str] | None = None
         """The reason and the client of the first violation."""
         self.refusal: tuple[str, str] | None = None
-        """The same for the latest request that was excused as overloaded, aborted or forgotten."""
+        """The same for the last request excused as overloaded, aborted, contended or forgotten."""
         self.had_conflicts = self.had_backlog = False
         protocol = world.protocol
         deadline_ns = seconds(getattr(protocol, "deadline_s", LogProtocol.deadline_s))

@@ -44,7 +44,7 @@ CHECK_S_MAX = 10.0
 SPARES = 2
 """The number of spare replicas, if the protocol supports membership changes."""
 RESTORE_ATTEMPTS = 3
-LONE_ATTEMPTS = 10
+LONE_ATTEMPTS = 200
 """Even a lone command may lose to a ballot that an earlier one left behind."""
 SNAPSHOT_CHANCE = 1 / 200
 """The probability, before each choice, of asking a replica for a snapshot."""
@@ -136,6 +136,7 @@ class Walk:
         self._ops = 0
         self._processes: dict[str, int] = {c: i for i, c in enumerate(names)}
         self._next_process = len(names)
+        self._reads: set[int] = set()
         self._bodies: set[bytes] = set()
         self._voters = (replicas, replicas)
         if protocol.tags.membership:
@@ -282,7 +283,7 @@ class Walk:
             outcome = cluster.outcomes.get((client, op))
             which = "a command"
             if is_contended(outcome) and not self._pending:
-                which, outcome = "a lone command", self._ask_alone(client)
+                which, outcome = "a lone command", self._ask_alone(client, op)
             # In single-value consensus, most proposals lose.
             may_reject = refusals or not self.tags.runs_machine
             if type(outcome) is not Ok and not (may_reject and type(outcome) is Definite):
@@ -294,12 +295,19 @@ class Walk:
                     client,
                 )
 
-    def _ask_alone(self, client: str) -> Outcome | None:
-        """Submit commands one by one while `client` gives up, and return the last outcome."""
+    def _ask_alone(self, client: str, failed_op: int) -> Outcome | None:
+        """Submit commands one by one, until one of the kind of `failed_op` is not given up.
+
+        The kinds are reads and writes. Returns the last outcome of that kind.
+        """
+        outcome = self.cluster.outcomes.get((client, failed_op))
         for _ in range(LONE_ATTEMPTS):
             op = self.ask(client)
             self.cluster.run(lambda: not self._pending, FINISH_NS, FINISH_STEPS)
-            outcome = self.cluster.outcomes.get((client, op))
+            if self._pending:
+                return None
+            if (op in self._reads) == (failed_op in self._reads):
+                outcome = self.cluster.outcomes.get((client, op))
             if not is_contended(outcome):
                 break
         return outcome
@@ -326,6 +334,8 @@ class Walk:
         body = self.machine.encode(command)
         self._pending[client] = (recorded, command, op)
         self._bodies.add(body)
+        if self.machine.read_only(command):
+            self._reads.add(op)
         cluster.invoke(client, op, body)
         return op
 
