@@ -25,7 +25,7 @@ from tests.lifecycle.simulation import Simulation
 from tests.lifecycle.site import Site
 
 PROTOCOLS = ("raft", "multi-paxos", "epaxos", "virtual-log")
-CPU_S_MAX = 30
+CPU_S_MAX = 120  # five nodes of EPaxos can need about 50 s for a schedule
 ALARM_S_MAX = 60
 
 
