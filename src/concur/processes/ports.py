@@ -3,7 +3,7 @@
 import itertools
 import random
 import socket
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from functools import cache
 from zlib import crc32
@@ -20,12 +20,17 @@ def _candidate_ports() -> Iterator[int]:
     return itertools.cycle(random.Random().sample(PORTS, len(PORTS)))
 
 
-def free_ports(count: int) -> list[int]:
-    """Return unused ports. If another process takes one first, the node reports that and exits."""
+def free_ports(count: int, reserved: Collection[int] = ()) -> list[int]:
+    """Return unused ports that are not `reserved`.
+
+    If another process takes one first, the node reports that and exits.
+    """
     ports: list[int] = []
     for port in itertools.islice(_candidate_ports(), len(PORTS)):
         if len(ports) == count:
             return ports
+        if port in reserved:
+            continue
         with suppress(OSError), socket.create_server(("127.0.0.1", port)):
             ports.append(port)
     raise BadInput(f"127.0.0.1: {len(ports)} free ports above {PORTS.start}, expected {count}")

@@ -16,6 +16,7 @@ from concur.net.frames import CONTROL_BYTES_MAX, Hello, Reader, decode_control
 from concur.processes.ports import free_ports, usual_port
 from concur.processes.relay import CHUNK_BYTES_MAX, Relay, Route, Streams
 from concur.serve.config import NodeConfig
+from concur.serve.local.directory import ports_of
 
 if TYPE_CHECKING:
     from concur.simulate.networks import Network
@@ -55,7 +56,8 @@ class Delays(Relay):
 
     async def start(self, configs: Sequence[NodeConfig]) -> None:
         """Listen at the nodes' addresses. Raises BadInput."""
-        for config, port in zip(configs, free_ports(len(configs)), strict=True):
+        ports = free_ports(len(configs), reserved=ports_of(configs))
+        for config, port in zip(configs, ports, strict=True):
             node, address = config.node, config.nodes[config.node]
             if config.tls_files() or not is_loopback(split_address(address)[0]):
                 raise BadInput(f"{node}: delays need a loopback address, and no [security]")

@@ -13,7 +13,7 @@ Each server of another role, such as an acceptor, has a process and a directory 
 import fcntl
 import secrets
 import shutil
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated, Any
@@ -286,16 +286,13 @@ def load(
         )
     plan = _read_plan(directory)
     names = [f"r{i + 1}" for i in range(plan.replicas + plan.spares)]
-    ports = dict(zip(names, plan.ports or free_ports(len(names)), strict=True))
+    gone = book.removed_in(directory.glob("*/storage"))
 
     def config_of(name: str) -> NodeConfig:
         if not (directory / name / "node.toml").exists():
-            admin = f"127.0.0.1:{free_ports(1)[0]}"
-            clients = f"127.0.0.1:{ports[name]}" if name in ports else ""
-            restore_config(directory / name, {"redis": clients, "admin": admin, "etcd": clients})
+            restore_config(directory / name, _new_listen(directory / name, plan, gone))
         return read(directory / name / "node.toml")
 
-    gone = book.removed_in(directory.glob("*/storage"))
     configs = [config_of(name) for name in names if name not in gone]
     if not configs:
         raise BadInput(f"--dir {directory}: all its nodes were removed from their cluster")
@@ -314,6 +311,26 @@ def load(
                 f"pass {shell_command(*option, str(existing))}"
             )
     return configs
+
+
+def _new_listen(folder: Path, plan: Plan, gone: Collection[str]) -> dict[str, str]:
+    """Return addresses for a node that has lost its file, while its peers are stopped."""
+    peers = (path for path in folder.parent.glob("*/node.toml") if path.parent.name not in gone)
+    admin, client = free_ports(2, reserved={*plan.ports, *ports_of(map(read, peers))})
+    clients = ""
+    if is_numbered(folder.name):
+        clients = f"127.0.0.1:{plan.ports[int(folder.name[1:]) - 1] if plan.ports else client}"
+    return {"redis": clients, "admin": f"127.0.0.1:{admin}", "etcd": clients}
+
+
+def ports_of(configs: Iterable[NodeConfig]) -> set[int]:
+    """Return the ports that the nodes bind when they start."""
+    return {
+        split_address(address)[1]
+        for config in configs
+        for address in (*config.nodes.values(), *msgspec.structs.astuple(config.listen))
+        if address
+    }
 
 
 def move_ports(
