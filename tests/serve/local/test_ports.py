@@ -1,4 +1,4 @@
-"""A stopped node's ports are unused, but no other node may take them."""
+"""The ports that the nodes of a local cluster get when it restarts."""
 
 import asyncio
 import itertools
@@ -28,6 +28,22 @@ def test_wiped_nodes_keep_their_client_ports_and_take_none_of_a_peer(stopped, tm
     configs = directory.make(tmp_path, Raft(), 3, "redis", 0)
     assert [each.listen.redis for each in configs] == [each.listen.redis for each in stopped]
     assert len(directory.ports_of(configs)) == 9
+
+
+def test_a_damaged_folder_can_be_set_aside(stopped, tmp_path):
+    (tmp_path / "r1/node.toml").write_text("")
+    (tmp_path / "r1").rename(tmp_path / "r1.damaged")
+    configs = directory.make(tmp_path, Raft(), 3, "redis", 0)
+    assert configs[0].listen.redis == stopped[0].listen.redis
+
+
+@pytest.mark.parametrize("wiped", ["r1", "r2"])
+def test_only_a_witness_is_restored_without_a_client_port(wiped, tmp_path):
+    protocol = Raft(witnesses=("r1",))
+    before = directory.make(tmp_path, protocol, 3, "redis", 0)
+    shutil.rmtree(tmp_path / wiped)
+    after = directory.make(tmp_path, protocol, 3, "redis", 0)
+    assert [each.listen.redis for each in after] == [each.listen.redis for each in before]
 
 
 def test_nodes_behind_delays_take_no_port_of_a_peer(stopped):

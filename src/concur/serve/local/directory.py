@@ -14,7 +14,7 @@ import fcntl
 import secrets
 import shutil
 from collections.abc import Collection, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -286,13 +286,13 @@ def load(
         )
     plan = _read_plan(directory)
     names = [f"r{i + 1}" for i in range(plan.replicas + plan.spares)]
-    gone = book.removed_in(directory.glob("*/storage"))
 
     def config_of(name: str) -> NodeConfig:
         if not (directory / name / "node.toml").exists():
-            restore_config(directory / name, _new_listen(directory / name, plan, gone))
+            restore_config(directory / name, _new_listen(directory / name, plan))
         return read(directory / name / "node.toml")
 
+    gone = book.removed_in(directory.glob("*/storage"))
     configs = [config_of(name) for name in names if name not in gone]
     if not configs:
         raise BadInput(f"--dir {directory}: all its nodes were removed from their cluster")
@@ -313,14 +313,20 @@ def load(
     return configs
 
 
-def _new_listen(folder: Path, plan: Plan, gone: Collection[str]) -> dict[str, str]:
+def _new_listen(folder: Path, plan: Plan) -> dict[str, str]:
     """Return addresses for a node that has lost its file, while its peers are stopped."""
-    peers = (path for path in folder.parent.glob("*/node.toml") if path.parent.name not in gone)
-    admin, client = free_ports(2, reserved={*plan.ports, *ports_of(map(read, peers))})
+    admin, client = free_ports(2, reserved={*plan.ports, *ports_of(_valid_configs(folder.parent))})
     clients = ""
     if is_numbered(folder.name):
         clients = f"127.0.0.1:{plan.ports[int(folder.name[1:]) - 1] if plan.ports else client}"
     return {"redis": clients, "admin": f"127.0.0.1:{admin}", "etcd": clients}
+
+
+def _valid_configs(directory: Path) -> Iterator[NodeConfig]:
+    """Read the node files that are valid. A damaged node's folder may have been set aside here."""
+    for path in sorted(directory.glob("*/node.toml")):
+        with suppress(BadInput):
+            yield read(path)
 
 
 def ports_of(configs: Iterable[NodeConfig]) -> set[int]:
@@ -388,12 +394,16 @@ def _move_book(disk: Disk, peers: dict[str, str]) -> None:
 def restore_config(folder: Path, listen: dict[str, str]) -> None:
     """Restore a node's lost configuration from that of a peer. Raises BadInput if none is left.
 
-    The node gets those addresses of `listen` that the peer has too.
+    The node gets those addresses of `listen` that the peer has too. A witness gets no gateway.
     """
-    others = sorted(folder.parent.glob("r*/node.toml"))
+    others = sorted(p for p in folder.parent.glob("r*/node.toml") if is_numbered(p.parent.name))
     if not others:
         raise BadInput(f"--dir {folder.parent}: no node.toml is left, expected a new folder")
-    shared = read_toml(others[0], str(others[0]))
+    witnesses = configured_protocol(read(others[0])).witness_ids
+    if folder.name in witnesses:
+        listen = listen | {"redis": "", "etcd": ""}
+    source = next((path for path in others if path.parent.name not in witnesses), others[0])
+    shared = read_toml(source, str(source))
     theirs = shared.get("listen", {})
     listen = {name: at if theirs.get(name) else "" for name, at in listen.items() if name in theirs}
     make_directories(folder)
