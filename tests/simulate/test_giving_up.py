@@ -33,8 +33,8 @@ class Server(Node["Yielding"]):
 
     @on(Attempt)
     def attempt(self, source, message):
-        is_write = not self.machine.read_only(self.machine.decode(message.body))
-        if self.current or self.params.stuck or (is_write and self.params.no_writes):
+        kind, _, _ = self.machine.event(self.machine.decode(message.body))
+        if self.current or self.params.stuck or kind == self.params.refused:
             self.send(source, Answer(message.op, None))
         else:
             self.current = source, message
@@ -67,7 +67,7 @@ class Yielding(Protocol):
     error: str = parameter(default=DECLARED, doc="the error of a refused command")
     definite: bool = parameter(default=False, doc="whether that error is definite")
     stuck: bool = parameter(default=False, doc="whether to refuse every command")
-    no_writes: bool = parameter(default=False, doc="whether to refuse every write")
+    refused: str = parameter(default="", doc="a kind of command that is always refused")
 
     def roles(self):
         client = Role("client", Caller, "c", "clients", place="client", cost="client")
@@ -75,11 +75,11 @@ class Yielding(Protocol):
 
 
 def simulate(protocol):
-    return Simulation(protocol, clients=2).run(seconds=0.02)
+    return Simulation(protocol, clients=2).run(seconds=0.1)
 
 
-def walk(protocol):
-    walk = Walk(protocol, 0)
+def walk(protocol, **options):
+    walk = Walk(protocol, 0, **options)
     walk.run(0)
     walk.finish()
     return walk
@@ -102,11 +102,12 @@ def test_a_lone_command_must_still_succeed(definite):
         walk(protocol)
 
 
-def test_a_lone_read_does_not_excuse_a_write():
-    protocol = Yielding(no_writes=True)
+@pytest.mark.parametrize("kind", ["put", "cas"])
+def test_a_lone_command_excuses_no_other_kind(kind):
+    protocol = Yielding(refused=kind)
     assert "sent alone" in simulate(protocol).violations_[0].reason
     with pytest.raises(Violated, match="a lone command"):
-        walk(protocol)
+        walk(protocol, clients=20)
 
 
 def test_another_error_is_a_violation_that_names_the_way_out():

@@ -74,6 +74,8 @@ class Liveness:
         self.refusal: tuple[str, str] | None = None
         """The same for the last request excused as overloaded, aborted, contended or forgotten."""
         self.had_conflicts = self.had_backlog = False
+        self.contended: set[tuple[bool, str]] = set()
+        """For each kind of request that gave up: whether it is a read, and its `f` in a history."""
         protocol = world.protocol
         deadline_ns = seconds(getattr(protocol, "deadline_s", LogProtocol.deadline_s))
         self.deadline_ns = min(deadline_ns, bound_ns or deadline_ns)
@@ -106,6 +108,8 @@ class Liveness:
         elif is_contended(outcome) and time - sent_ns <= self.bound_ns:
             self.refusal = f"{command}, sent alone at {_s(sent_ns)}: {CONTENDED}", client
             self.had_backlog = True
+            machine = self.world.machine
+            self.contended.add((machine.read_only(command), machine.event(command)[0]))
             self.world.count[f"requests that {CONTENDED}"] += 1
         elif self._fails_over(client, sent_ns, outcome, time):
             self.refusal = f"{command}, sent alone at {_s(sent_ns)}, failed again", client

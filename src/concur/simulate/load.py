@@ -255,13 +255,18 @@ class Load:
         else:
             self._next(client, now, None)
 
-    def probe(self, *, read: bool) -> None:
-        """Have an idle client send the next read, or the next write, that its script has."""
+    def probe(self, *, read: bool, kind: str = "") -> None:
+        """Have an idle client send the next read, or the next write, that its script has.
+
+        With `kind`, the command must have that `f` in a history.
+        """
         now = self.world.now
         idle = [c for c in self._clients.values() if not c.outstanding and self._has_room(c)]
         for client in idle[:1] * PROBE_DRAWS_MAX:
             due = client.script.next_command(now - self.origin_ns, None)
-            if due is not None and self.machine.read_only(due[1]) == read:
+            if due is None or self.machine.read_only(due[1]) != read:
+                continue
+            if not kind or self.machine.event(due[1])[0] == kind:
                 self.pending += 1
                 self._on_due((client, due[1], client.epoch))
                 return

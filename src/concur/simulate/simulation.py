@@ -457,6 +457,8 @@ class Simulation:
         if self.schedule_.lasting or may_be_locked or load.liveness.had_backlog:
             for read in (False, True):
                 self._probe(world, load, read)
+        for read, kind in sorted(load.liveness.contended):
+            self._probe(world, load, read, kind)
 
     def _let_faults_settle(self, world: World, load: Load) -> None:
         """Give sick servers a few timeouts in which to do harm, even if the load has ended."""
@@ -470,12 +472,12 @@ class Simulation:
         sick_ns = max(filter(None, world.sick.values()), default=0)
         world.run(max(world.now, sick_ns + seconds(SETTLE_FAILOVERS * failover_s(self.protocol))))
 
-    def _probe(self, world: World, load: Load, read: bool) -> None:
+    def _probe(self, world: World, load: Load, read: bool, kind: str = "") -> None:
         """Send lone requests until one is not refused, or the liveness bound has passed."""
         liveness, end_ns = load.liveness, world.now + load.bound_ns
         while not world.violations:
             liveness.refusal = None
-            load.probe(read=read)
+            load.probe(read=read, kind=kind)
             self._await_answers(world, load, world.now)
             if not liveness.refusal:
                 return

@@ -136,7 +136,7 @@ class Walk:
         self._ops = 0
         self._processes: dict[str, int] = {c: i for i, c in enumerate(names)}
         self._next_process = len(names)
-        self._reads: set[int] = set()
+        self._kinds: dict[int, str] = {}
         self._bodies: set[bytes] = set()
         self._voters = (replicas, replicas)
         if protocol.tags.membership:
@@ -298,19 +298,20 @@ class Walk:
     def _ask_alone(self, client: str, failed_op: int) -> Outcome | None:
         """Submit commands one by one, until one of the kind of `failed_op` is not given up.
 
-        The kinds are reads and writes. Returns the last outcome of that kind.
+        A kind is an `f` of the history. Returns the last outcome of that kind, or of any kind if
+        the workload never repeats it.
         """
-        outcome = self.cluster.outcomes.get((client, failed_op))
+        outcome = None
         for _ in range(LONE_ATTEMPTS):
             op = self.ask(client)
             self.cluster.run(lambda: not self._pending, FINISH_NS, FINISH_STEPS)
             if self._pending:
                 return None
-            if (op in self._reads) == (failed_op in self._reads):
+            if self._kinds[op] == self._kinds[failed_op]:
                 outcome = self.cluster.outcomes.get((client, op))
-            if not is_contended(outcome):
-                break
-        return outcome
+                if not is_contended(outcome):
+                    break
+        return outcome or self.cluster.outcomes.get((client, op))
 
     # --- clients --------------------------------------------------------------------------------
 
@@ -334,8 +335,7 @@ class Walk:
         body = self.machine.encode(command)
         self._pending[client] = (recorded, command, op)
         self._bodies.add(body)
-        if self.machine.read_only(command):
-            self._reads.add(op)
+        self._kinds[op] = f
         cluster.invoke(client, op, body)
         return op
 
