@@ -107,7 +107,7 @@ def test_a_lone_command_excuses_no_other_kind(kind):
     protocol = Yielding(refused=kind)
     assert "sent alone" in simulate(protocol).violations_[0].reason
     with pytest.raises(Violated, match="a lone command"):
-        walk(protocol, clients=20)
+        walk(protocol, clients=20, machine_name="kv")
 
 
 def test_another_error_is_a_violation_that_names_the_way_out():

@@ -281,22 +281,32 @@ class Walk:
         cluster.run(lambda: not self._pending, FINISH_NS, FINISH_STEPS)
         for client, op in last.items():
             outcome = cluster.outcomes.get((client, op))
-            which = "a command"
-            if is_contended(outcome) and not self._pending:
-                which, outcome = "a lone command", self._ask_alone(client, op)
-            # In single-value consensus, most proposals lose.
-            may_reject = refusals or not self.tags.runs_machine
-            if type(outcome) is not Ok and not (may_reject and type(outcome) is Definite):
-                got = "no reply" if outcome is None else f"{type(outcome).__name__}"
-                why = getattr(outcome, "error", "") or "timed out"
-                raise Violated(
-                    "commands_complete_after_healing",
-                    f"{which} submitted after all faults had healed ended with {got}: {why}",
-                    client,
-                )
+            if not is_contended(outcome):
+                self._check_served("a command", client, outcome, refusals)
+        gave_up = {
+            self._kinds[op]: client
+            for (client, op), outcome in cluster.outcomes.items()
+            if op in self._kinds and is_contended(outcome)
+        }
+        for kind, client in gave_up.items():
+            self._check_served("a lone command", client, self._ask_alone(client, kind), refusals)
 
-    def _ask_alone(self, client: str, failed_op: int) -> Outcome | None:
-        """Submit commands one by one, until one of the kind of `failed_op` is not given up.
+    def _check_served(
+        self, which: str, client: str, outcome: Outcome | None, refusals: bool
+    ) -> None:
+        # In single-value consensus, most proposals lose.
+        may_reject = refusals or not self.tags.runs_machine
+        if type(outcome) is not Ok and not (may_reject and type(outcome) is Definite):
+            got = "no reply" if outcome is None else f"{type(outcome).__name__}"
+            why = getattr(outcome, "error", "") or "timed out"
+            raise Violated(
+                "commands_complete_after_healing",
+                f"{which} submitted after all faults had healed ended with {got}: {why}",
+                client,
+            )
+
+    def _ask_alone(self, client: str, kind: str) -> Outcome | None:
+        """Submit commands one by one, until one of `kind` is not given up.
 
         A kind is an `f` of the history. Returns the last outcome of that kind, or of any kind if
         the workload never repeats it.
@@ -307,7 +317,7 @@ class Walk:
             self.cluster.run(lambda: not self._pending, FINISH_NS, FINISH_STEPS)
             if self._pending:
                 return None
-            if self._kinds[op] == self._kinds[failed_op]:
+            if self._kinds[op] == kind:
                 outcome = self.cluster.outcomes.get((client, op))
                 if not is_contended(outcome):
                     break
