@@ -16,7 +16,7 @@ from contextlib import suppress
 
 import pytest
 
-from concur.core.features import ANNOUNCED, COLLECTIONS, FIRST, LATEST, ORDER, QUOTAS
+from concur.core.features import ANNOUNCED, COLLECTIONS, DOMAINS, FIRST, LATEST, ORDER, QUOTAS
 from concur.errors import DefiniteError
 from concur.machines.redis import Get
 from concur.machines.transactions import ReadOnly, WriteOnly
@@ -32,7 +32,13 @@ from tests.serve.storage.damage import spoil
 redis = pytest.importorskip("redis")
 pytestmark = pytest.mark.long
 
-LEVELS = {"b4abcd5": FIRST, "75eacb2": COLLECTIONS, "3c89c6f": ANNOUNCED, "33d7cb8": QUOTAS}
+LEVELS = {
+    "b4abcd5": FIRST,
+    "75eacb2": COLLECTIONS,
+    "3c89c6f": ANNOUNCED,
+    "33d7cb8": QUOTAS,
+    "abbefc49": DOMAINS,
+}
 PROTOCOLS = {
     "b4abcd5": ["raft", "multi-paxos"],
     "75eacb2": [
@@ -41,7 +47,7 @@ PROTOCOLS = {
         "virtual-log", "adaptive-log", "abd",
     ],
 }  # fmt: skip
-PROTOCOLS["3c89c6f"] = PROTOCOLS["33d7cb8"] = PROTOCOLS["75eacb2"]
+PROTOCOLS["3c89c6f"] = PROTOCOLS["33d7cb8"] = PROTOCOLS["abbefc49"] = PROTOCOLS["75eacb2"]
 CASES = [(commit, name) for commit, names in PROTOCOLS.items() for name in names]
 DEADLINE_S = 120
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
