@@ -14,8 +14,9 @@ from concur.net.handshake import Identity
 from concur.net.links import Limits
 from concur.net.transport import Transport
 from tests.polling import async_until
+from tests.scale import scaled
 
-DEADLINE_S = 60.0
+DEADLINE_S = scaled(60.0, 300.0)
 """The deadline for conditions that hold within milliseconds on an idle machine."""
 
 QUICK = Limits(
