@@ -98,6 +98,24 @@ def test_a_read_in_flight_fails_when_the_leader_is_lost(tmp_path):
     run(main())
 
 
+def test_a_read_that_waited_for_a_leader_fails_when_that_one_is_lost(tmp_path, monkeypatch):
+    async def main():
+        async with served(tmp_path, leader_wait_s=60) as nodes:
+            gateway, is_lost = nodes.gateway(), True
+            monkeypatch.setattr(gateway._majority, "is_lost", lambda _: is_lost)
+            _, release = hold_batches(gateway)
+            await async_until(lambda: not gateway.is_led)
+            read = (await nodes.grpc()).start("Range", key=b"k")
+            await async_until(lambda: gateway._unled)
+            is_lost = False
+            await async_until(lambda: not gateway._unled)
+            is_lost = True
+            assert await read.end() == NO_LEADER
+            release()
+
+    run(main())
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="the options are Linux's")
 def test_the_kernel_is_told_to_drop_dead_clients(tmp_path):
     async def main():

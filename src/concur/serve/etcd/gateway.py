@@ -182,11 +182,14 @@ class Gateway:
         body, reads = MACHINE.encode(command), MACHINE.read_only(command)
         request = Request(body, done, lambda: not call.open, keys)
         if self.is_led:
-            if reads:
-                self.reads[call] = None
-            self.pipeline.add(request, reads)
+            self._enqueue(call, request, reads)
         else:
-            self.when_led(call, lambda: self.pipeline.add(request, reads))
+            self.when_led(call, lambda: self._enqueue(call, request, reads))
+
+    def _enqueue(self, call: Call, request: Request, reads: bool) -> None:
+        if reads:
+            self.reads[call] = None
+        self.pipeline.add(request, reads)
 
     def when_led(self, call: Call, resume: Callable[[], None]) -> None:
         """Call `resume` if there is a leader in time. Or fail `call`."""
