@@ -1,10 +1,13 @@
 """The transport delivers complete frames in order, enforces limits and isolates bad links."""
 
 import asyncio
+import gc
 import logging
 import os
 import signal
+import socket
 import sys
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -12,6 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from concur.errors import BadInput
+from concur.net.addresses import split_address
 from concur.net.frames import (
     ROUTES_MAX,
     VERSION,
@@ -823,4 +827,24 @@ def test_closing_ends_at_whichever_step_a_connection_is_being_made(play: Play) -
             assert not here.transport._connections
         await there.close()
 
+    play(scenario)
+
+
+@on_each_loop
+@pytest.mark.parametrize("turns", range(5))
+def test_closing_ends_a_connection_at_any_stage_of_being_accepted(play, turns, request):
+    async def scenario():
+        site = await Site("r1").listen()
+        address = split_address(site.address)
+        with socket.create_connection(address, timeout=10) as caller:
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            await site.close()
+            with pytest.raises(ConnectionRefusedError):
+                socket.create_connection(address)
+            with suppress(ConnectionResetError):
+                assert await asyncio.to_thread(caller.recv, 1) == b""
+
+    gc.disable()  # a collection would close a leaked socket
+    request.addfinalizer(gc.enable)
     play(scenario)

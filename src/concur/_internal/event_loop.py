@@ -1,4 +1,4 @@
-"""Run a coroutine on an event loop, wait for a condition there, and end tasks."""
+"""Run a coroutine on an event loop, wait for a condition there, and end tasks and listeners."""
 
 import asyncio
 from collections.abc import Callable, Collection, Coroutine
@@ -53,3 +53,21 @@ async def cancel_all(tasks: Collection[asyncio.Task[Any]]) -> None:
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def close_listeners(servers: Collection[asyncio.Server]) -> None:
+    """Close `servers`, and leave no accepted connection without its protocol.
+
+    asyncio's selector loop sets a connection up one iteration after accepting it. If the server
+    closes in between, the socket stays open and silent until it is garbage-collected.
+    """
+    loop = asyncio.get_running_loop()
+    try:
+        if servers and isinstance(loop, asyncio.SelectorEventLoop):
+            for server in servers:
+                for listener in server.sockets:
+                    loop.remove_reader(listener)
+            await asyncio.sleep(0)
+    finally:
+        for server in servers:
+            server.close()

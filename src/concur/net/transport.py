@@ -27,6 +27,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from concur._internal.event_loop import close_listeners
 from concur._internal.loggers import get_logger
 from concur.errors import BadInput
 from concur.net.addresses import cannot_listen, join_address, split_address
@@ -328,8 +329,6 @@ class Transport:
         """Close all links gracefully, waiting until the peers have read everything or timed out."""
         self._closed = True
         self._ping_timer.cancel()
-        for server in self._servers:
-            server.close()
         for dialler in self._diallers.values():
             dialler.stop()
         self.flush()
@@ -338,6 +337,7 @@ class Transport:
                 link.shut_down()
             else:
                 link.abort()
+        await close_listeners(self._servers)
         if self._connections:
             # This terminates, because each link aborts itself after `closing_s`.
             await asyncio.wait([link.ended for link in self._connections])
