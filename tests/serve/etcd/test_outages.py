@@ -88,10 +88,10 @@ def test_a_node_that_is_cut_off_serves_no_state_without_a_write_that_it_acknowle
 
 def test_a_read_in_flight_fails_when_the_leader_is_lost(tmp_path):
     async def main():
-        async with served(tmp_path, 2, no_leader_s=0.2) as nodes:
-            batches, _ = hold_batches(nodes.gateway())
+        async with served(tmp_path, 2, no_leader_s=0.2, leader_wait_s=60) as nodes:
+            hold_batches(nodes.gateway())
             read = (await nodes.grpc()).start("Range", key=b"k")
-            await async_until(lambda: batches)
+            await async_until(lambda: nodes.gateway().reads)
             await nodes.cluster.crash("r2")
             assert await read.end() == NO_LEADER
 
