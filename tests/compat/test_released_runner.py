@@ -5,6 +5,7 @@ import gc
 import pytest
 
 from tests.compat.released import __main__ as runner
+from tests.compat.released import plugin
 from tests.compat.released.plugin import is_chosen
 from tests.compat.released.private_names import MOVED, find
 from tests.compat.released.selection import API, write_tests
@@ -58,7 +59,7 @@ def test_a_difference_from_one_release_excuses_no_later_one():
 
 
 def test_a_new_feature_excuses_no_test_of_the_latest_release():
-    with pytest.raises(SystemExit, match=r"line 2: .* private, wording, seed, corrected$"):
+    with pytest.raises(SystemExit, match=r"line 2: .* private, wording, seed, corrected, hang$"):
         runner.read_expected(f"up to {runner.RELEASES[0]}\nadded: why")
 
 
@@ -88,3 +89,14 @@ def test_a_transcript_is_chosen_and_can_be_listed(tmp_path):
     (tmp_path / (file := "tests/transcripts/a.txt")).touch()
     assert runner.chosen_files(tmp_path, ["core"], runner.EVERYTHING) == [file]
     assert runner.read_expected(f"seed: why\n  {file}::*") == {f"{file}::*": "seed: why"}
+
+
+@pytest.mark.parametrize(("kind", "runs"), [("hang", False), ("seed", True)])
+def test_a_listed_test_runs_unless_it_can_hang(kind, runs, request, monkeypatch):
+    item, marks = request.node, []
+    expected = runner.read_expected(f"wording: why\n  test_*\n{kind}: why\n  {item.name}")
+    monkeypatch.setattr(plugin, "settings", lambda _: {"expected": expected})
+    monkeypatch.setattr(plugin, "is_left_out", lambda _: False)
+    monkeypatch.setattr(item, "add_marker", marks.append)
+    plugin.pytest_collection_modifyitems(request.config, [item])
+    assert all(mark.kwargs["run"] for mark in marks) == runs

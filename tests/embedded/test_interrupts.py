@@ -72,22 +72,21 @@ def enter(manager):
 
 
 def take(node):
-    if not node.queue("q").size():
-        node.queue("q").put("job")
-    enter(node.queue("q").take(ttl_s=TTL_S))
+    node.queue("q").put("job")  # an interrupted exit may still be acknowledging an earlier job
+    enter(node.queue("q").take(ttl_s=TTL_S, timeout_s=DEADLINE_S))
 
 
 def acquire(node, cleanup):
-    hold = node.lock("l", ttl_s=TTL_S).acquire()
+    hold = node.lock("l", ttl_s=TTL_S, timeout_s=DEADLINE_S).acquire()
     cleanup.append(hold)
 
 
 OPERATIONS = {
-    "lock": lambda node, _: enter(node.lock("l", ttl_s=TTL_S)),
+    "lock": lambda node, _: enter(node.lock("l", ttl_s=TTL_S, timeout_s=DEADLINE_S)),
     "acquire": acquire,
-    "semaphore": lambda node, _: enter(node.semaphore("s", 2, ttl_s=TTL_S)),
+    "semaphore": lambda node, _: enter(node.semaphore("s", 2, ttl_s=TTL_S, timeout_s=DEADLINE_S)),
     "rwlock": lambda node, _: enter(node.rwlock("rw", ttl_s=TTL_S).read()),
-    "election": lambda node, _: enter(node.election("e", ttl_s=TTL_S).lead()),
+    "election": lambda node, _: enter(node.election("e", ttl_s=TTL_S).lead(timeout_s=DEADLINE_S)),
     "lease": lambda node, _: enter(node.store.lease(TTL_S)),
     "take": lambda node, _: take(node),
     "registry": lambda node, _: enter(node.registry("r").register("a", ttl_s=TTL_S)),
@@ -127,6 +126,8 @@ def test_an_interrupt_at_any_point_leaves_nothing_behind(node, name):
     operation()
     settle()
     until(lambda: node.connection.read(Status())[4] == 0)  # every lock and claim has a lease
+    for _ in range(node.queue("q").size()):  # every abandoned job is delivered again
+        enter(node.queue("q").take(timeout_s=DEADLINE_S))
     until(lambda: set(threading.enumerate()) <= threads)
 
 
@@ -153,7 +154,8 @@ def test_an_interrupted_exit_ends_only_its_own_block(node):
 
     with semaphore as outer:
         with suppress(Interrupt), semaphore as inner:
-            node._thread.post(busy.wait)  # the loop learns of the exit and its end together
+            # The loop learns of the exit and its end together.
+            node._thread.post(busy.wait, DEADLINE_S)
             sys.setprofile(interrupt)
         busy.set()
         until(lambda: not inner.valid)

@@ -40,7 +40,7 @@ VALUES_AND_OBJECTS = (
 """These run whole even with --quick, because a break there changes stored data."""
 
 NO_TESTS = pytest.ExitCode.NO_TESTS_COLLECTED
-KINDS = ("private", "wording", "seed", "corrected")
+KINDS = ("private", "wording", "seed", "corrected", "hang")
 ADVICE = """\
 Fix each break. If the promise allows a failure, list it in tests/compat/released/expected.txt.
 If an import or a fixture lacks a private name, add it to tests/compat/released/private_names.py."""

@@ -63,10 +63,12 @@ def pytest_ignore_collect(collection_path, config):
         return True
 
 
-def reason_for(item, suffix=""):
-    """Return the reason of the entry that names the test and ends with `suffix`, or None."""
+def reason_for(item, suffix="", kind=""):
+    """Return the reason of the entry of `kind` that names the test and ends with `suffix`."""
     test = id_of(item).replace("/released_", "/test_", 1)
     for pattern, reason in settings(item.config)["expected"].items():
+        if not reason.startswith(kind):
+            continue
         name = test if pattern.startswith("tests/") else item.name
         expression = re.escape(pattern.removesuffix(suffix)).replace(r"\*", ".*")
         if pattern.endswith(suffix) and re.fullmatch(expression, name):
@@ -76,9 +78,9 @@ def reason_for(item, suffix=""):
 def pytest_collection_modifyitems(config, items):
     keep(config, items, lambda item: not is_left_out(id_of(item)))
     for item in items:
-        # Hypothesis would spend minutes on shrinking the expected failure.
+        # Run no test that can hang, or whose expected failure Hypothesis would shrink for minutes.
         shrinks = hasattr(getattr(item, "obj", None), "hypothesis")
-        if shrinks and (reason := reason_for(item)):
+        if reason := reason_for(item, kind="" if shrinks else "hang"):
             item.add_marker(pytest.mark.xfail(reason=reason, run=False))
 
 
