@@ -56,6 +56,13 @@ def test_every_read_and_copy_has_the_order():
     assert results(within(2, command("hkeys a")), state=state) == [(b"z", b"b", b"y")]
 
 
+def test_hashes_that_begin_with_the_same_fields_keep_their_own_orders():
+    created = ordered("hset a z 1 b 1", "hset b z 1 b 1", "hset c b 1 z 1")
+    state = ordered("hdel a z", "hset b a 1", "hset d z 1 b 1", state=created)
+    orders = [b"".join(result(state, f"hkeys {key}")) for key in "abcd"]
+    assert orders == [b"b", b"zba", b"bz", b"zb"]
+
+
 def test_fields_from_before_the_switch_stay_sorted_and_come_first():
     assert result(sample(), "hkeys old") == (b"1", b"2", b"4", b"3")
 

@@ -8,6 +8,7 @@ first, so a hash from before `KeepOrder` needs no conversion. A set is sorted wh
 """
 
 from collections.abc import Iterable
+from functools import lru_cache
 
 from concur.machines.redis.tree import EMPTY, Tree
 from concur.machines.redis.values import CHECKSUM_BYTES, Collection, to_integer
@@ -17,6 +18,7 @@ ORDERED_MAX = 512
 NAME_BYTES_MAX = 64
 """A field with a longer name is not listed."""
 _INTEGER_BYTES_MAX = 32  # more than any 64-bit integer takes in a tree
+_CACHED_BYTES_MAX = 1024  # of all names in an order
 
 
 def with_fields(held: Collection, changes: dict[bytes, bytes], added: int) -> Tree:
@@ -24,11 +26,24 @@ def with_fields(held: Collection, changes: dict[bytes, bytes], added: int) -> Tr
     items, order = held.items, held.order
     if items.size + added > ORDERED_MAX:
         return EMPTY
+    if not items.size and sum(map(len, changes)) <= _CACHED_BYTES_MAX:
+        return _first_order(*changes)
+    if added == len(changes):
+        return _appended(order, changes)
+    return _appended(order, [name for name in changes if items.get(name) is None])
+
+
+@lru_cache(maxsize=256)
+def _first_order(*names: bytes) -> Tree:
+    """Return the order of a new hash. Records of one kind share it, which saves time and memory."""
+    return _appended(EMPTY, names)
+
+
+def _appended(order: Tree, names: Iterable[bytes]) -> Tree:
     flat: list[bytes] = []
-    are_all_new = added == len(changes)
-    for name in changes:
+    for name in names:
         field = name[CHECKSUM_BYTES:]
-        if len(field) <= NAME_BYTES_MAX and (are_all_new or items.get(name) is None):
+        if len(field) <= NAME_BYTES_MAX:
             flat += b"", field
     return order.splice(order.size, order.size, flat)
 
