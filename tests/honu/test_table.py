@@ -504,4 +504,5 @@ def test_a_guest_that_replaces_large_values_has_the_owner_fold(open_db, monkeypa
     monkeypatch.setattr(folding, "FOLD_BYTES", 100_000)
     for key in "abcdefgh":
         guest.put(key, b"small")
+        assert guest.get(key) == b"small"  # so that the next write finds no new record
         assert guest._store.run(lambda store, _: store.table.size_bytes) < 200_000

@@ -17,7 +17,7 @@ from concur.errors import ConcurError
 from concur.honu import folding
 from concur.honu.access import Access, T, close_all
 from concur.honu.errors import Closed, StorageError
-from concur.honu.log import Log
+from concur.honu.log import Cursor, Log
 from concur.honu.pages import Pages
 from concur.honu.pages.layout import CURRENT
 from concur.honu.space import PLENTY_BYTES, Space, is_full, measuring_interval_bytes
@@ -110,7 +110,8 @@ class Store(Access):
         self._close_lock = threading.RLock()
         self._in_transaction = self._is_preparing = False
         self._records: Records | None = None
-        self._records_at = self._followed = tail.applied
+        self._records_at = tail.applied
+        self._followed: Cursor | None = tail.applied
         tail.replay()
         self._load_settings()
         _open_stores.add(self)
@@ -222,7 +223,9 @@ class Store(Access):
                 raise
             self._is_full = True
         if not self.folder:
-            self.follow()
+            with self.read_lock:
+                self._followed = None  # the owner's fold does not move the log's head
+                self.follow()
         # While a fold runs or fails, look again only when the tail has grown.
         self._fold_scale = scale
         if (held := tail.size_bytes / folding.FOLD_BYTES) >= scale:
