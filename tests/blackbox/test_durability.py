@@ -121,6 +121,20 @@ def test_every_node_restarts_after_the_last_pause(tmp_path, kind, until_done):
     assert kind == "kill" or {*later} == {"kill of n0", "kill of n1"}
 
 
+def test_a_restart_that_began_during_a_pause_is_repeated(tmp_path):
+    cluster = asyncio.run(Lists(tmp_path, nemesis=("pause", "kill-one"), until_done=True).load())
+
+    async def start_node(node):
+        while cluster.active_faults > 1:  # it is ready only once its paused peer answers
+            await asyncio.sleep(0.01)
+
+    cluster.start_node = start_node
+    asyncio.run(nemesis.inject(cluster, faults := []))
+    paused_s = max(fault.to_s for fault in faults if fault.kind == "pause")
+    later = [fault.what for fault in faults if fault.from_s >= paused_s]
+    assert later == ["kill of n0", "kill of n1"]
+
+
 def test_no_further_node_is_killed_while_one_has_not_caught_up(tmp_path, monkeypatch):
     monkeypatch.setattr(probes, "RECOVERY_S_MAX", 0.5)
     cluster = asyncio.run(Lists(tmp_path, nemesis=("kill-one",), until_done=True).load())

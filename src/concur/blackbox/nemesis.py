@@ -85,7 +85,7 @@ class _Nemesis:
         self._is_cut_short = False
         """Whether lack of time ended or omitted an isolation before the others took over."""
         self._unrestarted: set[str] = set()
-        """The nodes that have run since a fault other than a kill."""
+        """The nodes that have not been killed since a fault of another kind ended."""
         self._has_laggard = False
         self._replication = probes.Replication(cluster)
 
@@ -227,6 +227,8 @@ class _Nemesis:
         cluster.active_faults += 1
         try:
             if isinstance(fault, Kill):
+                # A node may read its files long before it serves, so only the onset counts.
+                self._unrestarted -= {fault.host, *fault.others}
                 outcome = await self._kill(fault, hold)
             elif isinstance(fault, Pause):
                 async with cluster.around_onset(is_kill=False):
@@ -242,9 +244,7 @@ class _Nemesis:
                 outcome = await self._disturb(fault, hold)
         finally:
             cluster.active_faults -= 1
-            if isinstance(fault, Kill):
-                self._unrestarted -= {fault.host, *fault.others}
-            else:
+            if not isinstance(fault, Kill):
                 self._unrestarted = {*cluster.nodes}
             effective = isinstance(fault, Kill | Pause) or links.hits > hits
             self._injected.append(Injected(from_s, self.now_s, what, kind, effective, outcome))
