@@ -129,6 +129,7 @@ def test_a_restart_that_began_during_a_pause_is_repeated(tmp_path):
             await asyncio.sleep(0.01)
 
     cluster.start_node = start_node
+    assert isinstance(plans.systematic(cluster.options, 1)[-1][1], plans.Overlap)
     asyncio.run(nemesis.inject(cluster, faults := []))
     paused_s = max(fault.to_s for fault in faults if fault.kind == "pause")
     later = [fault.what for fault in faults if fault.from_s >= paused_s]
