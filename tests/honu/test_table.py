@@ -12,7 +12,7 @@ from concur.honu import entries, folding, maintenance, pages
 from concur.honu.errors import LogDamaged
 from concur.honu.log import Log
 from concur.honu.store import Store
-from concur.honu.tail import Damaged
+from concur.honu.tail import Damaged, Tail, View
 from concur.parts.engine import MemoryTable
 from concur.protocols.honu.history import get_at, history, mark
 from concur.protocols.honu.records import Records, configure, get
@@ -504,5 +504,73 @@ def test_a_guest_that_replaces_large_values_has_the_owner_fold(open_db, monkeypa
     monkeypatch.setattr(folding, "FOLD_BYTES", 100_000)
     for key in "abcdefgh":
         guest.put(key, b"small")
-        assert guest.get(key) == b"small"  # so that the next write finds no new record
         assert guest._store.run(lambda store, _: store.table.size_bytes) < 200_000
+
+
+def test_a_guest_sees_a_fold_that_no_new_record_follows(open_db, monkeypatch):
+    owner, guest = (open_db(shared=True) for _ in range(2))
+    guest.put("a", bytes(5000))
+    assert guest.get("a") == owner.get("a")
+    owner._store.run(lambda store, _: store.folder.fold())
+    monkeypatch.setattr(folding, "FOLD_BYTES", 4000)
+    guest.put("b", b"1")
+    assert guest._store.run(lambda store, _: store.table.size_bytes) < 4000
+
+
+@pytest.fixture
+def guest_after_fold(open_db):
+    """A guest that has yet to forget the folded key a. Key b is only in the log."""
+    owner, guest = (open_db(shared=True) for _ in range(2))
+    owner.put("a", b"1")
+    guest.get("a")
+    owner._store.run(lambda store, _: store.folder.fold())
+    guest.put("b", b"1")
+    return guest
+
+
+def test_a_guest_interrupted_while_it_forgets_a_fold_loses_no_write(guest_after_fold, monkeypatch):
+    def restart():
+        Tail.restart(store.table)
+        raise KeyboardInterrupt
+
+    guest = guest_after_fold
+    store = guest._store.run(lambda store, _: store)
+    with store._write_lock, store.read_lock:  # against the thread that follows the log
+        guest.put("c", b"1")
+        store.table.pages.refresh()
+        with monkeypatch.context() as patches:
+            patches.setattr(store.table, "restart", restart)
+            with pytest.raises(KeyboardInterrupt):
+                guest.get("a")
+        guest.put("d", b"1")
+    assert [key for key, _ in guest.iter()] == [*"abcd"]
+
+
+def test_a_transaction_does_not_begin_while_a_guest_forgets_a_fold(guest_after_fold, monkeypatch):
+    def restart():
+        Tail.restart(store.table)
+        restarted.set()
+        begun.wait(0.1)
+
+    def begin(tail):
+        if tail is not store.table:
+            return View(tail)
+        patches.setattr("concur.honu.store.View", View)
+        tail.pages.refresh()
+        other.start()
+        restarted.wait(0.1)  # times out if the other thread is kept waiting, as it should be
+        view = View(tail)
+        begun.set()
+        return view
+
+    guest = guest_after_fold
+    store = guest._store.run(lambda store, _: store)
+    restarted, begun = threading.Event(), threading.Event()
+    other = threading.Thread(target=store._relieve)
+    with monkeypatch.context() as patches:
+        patches.setattr(store.table, "restart", restart)
+        patches.setattr("concur.honu.store.View", begin)
+        store._records = None
+        guest.put("c", b"1")
+        other.join()
+    assert [change.key for change in iter(guest.watch(after=0).poll, None)] == [*"abc"]

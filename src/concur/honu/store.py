@@ -112,6 +112,7 @@ class Store(Access):
         self._records: Records | None = None
         self._records_at = tail.applied
         self._followed: Cursor | None = tail.applied
+        """The log's head after the last `follow`, or None if the next must not be skipped."""
         tail.replay()
         self._load_settings()
         _open_stores.add(self)
@@ -348,10 +349,12 @@ class Store(Access):
             try:
                 if self.shared:
                     log.lock()
-                if records is None or log.head != self._records_at:
-                    self.follow()
-                    records = Records(View(tail))
-                self._in_transaction = True
+                # A guest rebuilds its tail under this lock. An interrupt can leave it incomplete.
+                with self.read_lock:
+                    if records is None or not log.head == tail.applied == self._records_at:
+                        self.follow()
+                        records = Records(View(tail))
+                    self._in_transaction = True
                 result = work(records)
                 view: View = records.table  # type: ignore[assignment]
                 if writes := view.writes:
