@@ -220,6 +220,18 @@ def test_the_pareto_front_is_drawn_into_given_axes(regional):
     assert (bool(left.collections), right.get_ylabel()) == (False, "latency_ms_p99")
 
 
+def test_a_rehearsal_starts_from_a_running_event_loop(regional):
+    def stop_at_the_start(line):
+        if line.startswith("starting"):
+            raise InterruptedError(line)
+
+    async def cell():
+        rehearse_search(regional, progress=stop_at_the_start)
+
+    with pytest.raises(InterruptedError, match="starting 3 nodes"):
+        asyncio.run(cell())
+
+
 @pytest.mark.long
 @pytest.mark.xdist_group("processes")
 def test_a_notebook_rehearses_the_loss_of_the_worst_region(regional):

@@ -14,15 +14,24 @@ from concur._internal.parallel import EXIT_SIGNALS, exit_on_signal, unwinding
 T = TypeVar("T")
 
 
-def run_anywhere(main: Coroutine[Any, Any, T]) -> T:
-    """Run `main`, in another thread if this one runs an event loop."""
+def outside_event_loop(function: Callable[[], T]) -> T:
+    """Call `function`, in another thread if this one runs an event loop."""
     try:
         asyncio.get_running_loop()
     except RuntimeError:
         pass
     else:
         with ThreadPoolExecutor(1) as thread:
-            return thread.submit(run_ungrouped, main).result()
+            return thread.submit(function).result()
+    return function()
+
+
+def run_anywhere(main: Coroutine[Any, Any, T]) -> T:
+    """Run `main`, in another thread if this one runs an event loop."""
+    return outside_event_loop(lambda: _run_until_signal(main))
+
+
+def _run_until_signal(main: Coroutine[Any, Any, T]) -> T:
     signalled = threading.Event()
     try:
         return run_ungrouped(_cancelled_by_signals(main, signalled))

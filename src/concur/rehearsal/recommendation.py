@@ -14,6 +14,7 @@ from concur.machines import kv
 from concur.parts.profile import Profile
 from concur.rehearsal.deployment import predict, rehearse_deployment
 from concur.rehearsal.figures import Figures, Rehearsal, side_by_side
+from concur.rehearsal.loops import outside_event_loop
 from concur.rehearsal.run import Lose
 from concur.search import ProtocolSearch
 from concur.search.failures import failure_setting, is_lighter, loss_tasks
@@ -90,7 +91,9 @@ def rehearse_search(
     lose: Lose = worst.region if worst else None
     if profile and worst:  # the leader's, wherever that is elected
         lose = (lambda zone: zone) if found.survive == "zone" else given.network.region_of
-    measured = rehearse_deployment(one, given, lose, seconds=seconds, progress=progress)
+    measured = outside_event_loop(
+        lambda: rehearse_deployment(one, given, lose, seconds=seconds, progress=progress)
+    )
     if profile:
         leader = measured.first_leader or one.regions[0]
         one = msgspec.structs.replace(one, regions=led_by(leader, one.regions))
