@@ -392,11 +392,11 @@ def test_ctrl_c_gives_status_130_and_what_there_is(strategy: str) -> None:
 @pytest.mark.skipif(os.name == "nt", reason="no terminals of this kind there")
 @pytest.mark.long
 def test_a_terminal_shows_how_far_it_is_and_in_which_phase() -> None:
-    status, out, shown = in_terminal("--no-grow", "--budget-s", "8")
+    status, out, shown = in_terminal("--no-grow", "--budget-s", "120", until="breadth-first: [1-9]")
 
     assert re.search("walks" + FIGURES, shown)
     assert re.search("breadth-first" + FIGURES, shown)
-    assert status == 3
+    assert status == 130
     assert out.startswith("UNKNOWN: ")
 
 
