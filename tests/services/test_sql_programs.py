@@ -335,22 +335,19 @@ def test_a_slow_delivery_of_a_notification_takes_no_virtual_time(postgres, monke
         assert run(listen, notify)[0] == ["loaded"]
 
 
-def test_a_terminated_listener_gets_the_notification_that_had_arrived(postgres):
+@pytest.mark.parametrize("wait_ms", [0, 60_000])
+def test_a_terminated_listener_gets_the_notification_that_had_arrived(postgres, wait_ms):
     from concur.services.postgres_sessions import poll_socket
 
     def listen():
+        db.execute("select pg_terminate_backend(%s, %s)", [listener.info.backend_pid, wait_ms])
         return [each.channel for each in listener.notifies(stop_after=1)]
 
-    listener = postgres()
-    with postgres() as db:
+    with postgres() as db, closing(postgres()) as listener:
         listener.execute("listen loaded")
         db.execute("notify loaded")
         assert poll_socket(listener, timeout_ms=60_000)
-        db.execute("select pg_terminate_backend(%s, 60000)", [listener.info.backend_pid])
-    try:
         assert run(listen)[0] == ["loaded"]
-    finally:
-        listener.close()
 
 
 def test_a_host_may_be_the_first_to_import_psycopg(url):

@@ -26,6 +26,7 @@ from concur.services.postgres_sessions import (
     is_idle,
     lock_timeout_s,
     poll_socket,
+    take_notifications,
 )
 from concur.services.process import HELD_UP_S_MAX, Process, calling_process
 from concur.services.threads import Scheduler, current
@@ -216,6 +217,8 @@ class _Calls:
                     if expired():  # only the versions that have this class pass a timeout
                         raise psycopg.errors._WaitTimeout
                     yield min(LISTEN_S, timeout_s or LISTEN_S)
+                elif connection.closed and (last := take_notifications(connection)):
+                    return last
                 wanted = steps.send(ready)
         except StopIteration as end:
             return end.value

@@ -4,9 +4,9 @@ These functions call libpq directly, so they take no virtual time and no other t
 """
 
 import re
-import select
 from collections.abc import Collection
 from contextlib import suppress
+from select import POLLIN, POLLOUT
 from typing import Any
 
 import psycopg
@@ -36,7 +36,7 @@ def _column(pgconn: Any, sql: str) -> list[str]:
 
 def poll_socket(connection: Any, wanted: int = Ready.R, timeout_ms: int = 1) -> int:
     """Wait in real time, and return those of the `wanted` events that have occurred."""
-    masks = {Ready.R: select.POLLIN, Ready.W: select.POLLOUT}
+    masks = {Ready.R: POLLIN, Ready.W: POLLOUT}
     poller = _real_poll()
     poller.register(connection.fileno(), sum(masks[each] for each in masks if each & wanted))
     for _, events in poller.poll(timeout_ms):
@@ -54,20 +54,22 @@ def is_active(connection: Any) -> bool:
     return bool(connection.pgconn.transaction_status == TransactionStatus.ACTIVE)
 
 
-def _has_hung_up(connection: Any) -> bool:
-    poller = _real_poll()
-    poller.register(connection.fileno(), getattr(select, "POLLRDHUP", select.POLLHUP))
-    return bool(poller.poll(0))
-
-
 def fetch_notifications(connection: Any) -> bool:
-    """Move all committed notifications into libpq's queue. Return False if that is impossible."""
+    """Move all committed notifications into libpq's queue. Return False if the session is busy."""
     if not is_idle(connection) or connection.pgconn.pipeline_status:
-        return False
-    if _has_hung_up(connection):  # a round trip would lose the server's last messages
         return False
     connection.pgconn.exec_(b"")  # the server sends them before it ends its answer
     return True
+
+
+def take_notifications(connection: Any) -> list[Any]:
+    """Deliver the notifications in libpq's queue, which psycopg skips once the session is lost."""
+    pgconn = connection.pgconn
+    queued = list(iter(pgconn.notifies, None))
+    if pgconn.notify_handler:
+        for notification in queued:
+            pgconn.notify_handler(notification)
+    return queued
 
 
 def lock_timeout_s(connection: Any) -> float | None:
