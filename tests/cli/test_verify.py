@@ -392,7 +392,8 @@ def test_ctrl_c_gives_status_130_and_what_there_is(strategy: str) -> None:
 @pytest.mark.skipif(os.name == "nt", reason="no terminals of this kind there")
 @pytest.mark.long
 def test_a_terminal_shows_how_far_it_is_and_in_which_phase() -> None:
-    status, out, shown = in_terminal("--no-grow", "--budget-s", "120", until="breadth-first: [1-9]")
+    both_phases = "(?s)walks: [1-9].*breadth-first: [1-9]"  # a brief search precedes the walks
+    status, out, shown = in_terminal("--no-grow", "--budget-s", "60", until=both_phases)
 
     assert re.search("walks" + FIGURES, shown)
     assert re.search("breadth-first" + FIGURES, shown)
