@@ -122,6 +122,23 @@ def test_a_lone_command_excuses_no_other_key(key, definite):
     assert key in run.violations_[0].reason
 
 
+@pytest.mark.parametrize("is_new", [False, True])
+def test_only_the_recovery_of_new_transactions_excuses_a_repeat(is_new):
+    class Recovering(Server):
+        @on(Attempt)
+        def attempt(self, source, message):
+            self.observe("transaction_recovery", message.op if is_new else "stuck")
+            super().attempt(source, message)
+
+    class Impatient(Yielding):
+        def roles(self):
+            return Role("replica", Recovering, "r"), super().roles()[1]
+
+    run = Simulation(Impatient(refused="k00000002"), clients=2)
+    run.run("uniform:keys=8,think_s=0.002", seconds=0.2)
+    assert ["sent alone" in each.reason for each in run.violations_] == ([] if is_new else [True])
+
+
 def test_repeated_writes_stay_out_of_the_history():
     load = "uniform:keys=100,reads=0,updates=1,think_s=0.002"
     run = Simulation(Yielding(), clients=2).run(load, seconds=0.1)

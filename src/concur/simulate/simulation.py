@@ -477,8 +477,7 @@ class Simulation:
         counts = world.count.copy()  # `coverage_` must agree with the history
         pause_ns = seconds(failover_s(self.protocol))
         repeater = Repeater(load.liveness, clients[0], len(self.history_), pause_ns)
-        for command in refused_commands(self.history_, load.machine, load.liveness.refused):
-            repeater.repeat(command)
+        repeater.repeat_all(refused_commands(self.history_, load.machine, load.liveness.refused))
         world.count.clear()
         world.count.update(counts)
 

@@ -2,13 +2,17 @@
 
 The repeats are left out of the history and the metrics: a checker may need each value to be written
 once. No recorded request follows them, so none can see their effects.
+
+If a commit takes longer than `recovery_s`, the servers abort it although no key is locked. They
+then recover new transactions at every repeat, whereas a stuck lock belongs to an old one.
 """
 
 from collections import Counter
 from typing import Any
 
 from concur.core.node import seconds
-from concur.effects import Ok, Outcome
+from concur.effects import Observe, Ok, Outcome
+from concur.faults.observer import Observer
 from concur.histories import History
 from concur.machines import Machine
 from concur.machines.transactions import Transactions, accesses
@@ -49,18 +53,39 @@ def _uses(machine: Machine[Any, Any], command: Any) -> list[tuple[str, Any]]:
     return [(machine.event(command)[0], machine.key(command))]
 
 
+class _Recoveries(Observer):
+    """Collects the transactions that servers try to finish in place of their clients."""
+
+    def __init__(self) -> None:
+        self.transactions: set[str] = set()
+
+    def on_effect(self, slot: Any, effect: Any, at: int) -> None:
+        if isinstance(effect, Observe) and effect.name == "transaction_recovery":
+            self.transactions.add(repr(effect.values))
+
+
 class Repeater:
     """Sends lone commands through an idle client, numbered from `last_op` + 1."""
 
     def __init__(self, liveness: Liveness, client: str, last_op: int, pause_ns: int) -> None:
         self.liveness, self.world = liveness, liveness.world
         self.client, self.op, self.pause_ns = client, last_op, pause_ns
+        self._recoveries = _Recoveries()
+        self._outlasts_recovery = False
+
+    def repeat_all(self, commands: list[Any]) -> None:
+        """Repeat each command in turn, and watch the servers' recoveries meanwhile."""
+        self.world.attach(self._recoveries)
+        for command in commands:
+            self.repeat(command)
+        self.world.detach(self._recoveries)
 
     def repeat(self, command: Any) -> None:
         """Send `command` until it is not refused, and report a violation at the liveness bound."""
         world, liveness = self.world, self.liveness
         end_ns = world.now + liveness.bound_ns
-        while not world.violations:
+        while not (world.violations or self._outlasts_recovery):
+            recovered = len(self._recoveries.transactions)
             refusal = self._send(command)
             if world.violations:
                 return
@@ -68,10 +93,12 @@ class Repeater:
                 world.violate(PROPERTY, *liveness.violation)
             elif not refusal:
                 return
-            elif world.now >= end_ns:
-                world.violate(PROPERTY, *refusal)
-            else:
+            elif world.now < end_ns:
                 world.run(world.now + self.pause_ns)
+            elif len(self._recoveries.transactions) > recovered:
+                self._outlasts_recovery = True
+            else:
+                world.violate(PROPERTY, *refusal)
 
     def _send(self, command: Any) -> tuple[str, str] | None:
         """Send `command` once, have `liveness` judge the outcome, and return its `refusal`."""
