@@ -318,6 +318,7 @@ def test_a_shard_that_was_initialised_again_serves_nothing(tmp_path, prefix):
             await asyncio.gather(*map(cluster.launch, lost))
             with pytest.raises(DefiniteError):
                 await client.read(ReadOnly(KEYS), deadline_s=1)
+            await async_until(lambda: all(cluster[n].host.failed.done() for n in lost))
             assert all(type(cluster[n].host.failed.exception()) is WrongCluster for n in lost)
 
     play(main)
