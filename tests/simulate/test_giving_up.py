@@ -137,6 +137,7 @@ def test_only_the_recovery_of_new_transactions_excuses_a_repeat(is_new):
     run = Simulation(Impatient(refused="k00000002"), clients=2)
     run.run("uniform:keys=8,think_s=0.002", seconds=0.2)
     assert ["sent alone" in each.reason for each in run.violations_] == ([] if is_new else [True])
+    assert ("lone transactions that outlasted recovery_s" in run.coverage_) == is_new
 
 
 def test_repeated_writes_stay_out_of_the_history():

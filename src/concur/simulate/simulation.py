@@ -480,6 +480,8 @@ class Simulation:
         repeater.repeat_all(refused_commands(self.history_, load.machine, load.liveness.refused))
         world.count.clear()
         world.count.update(counts)
+        if repeater.outlasts_recovery:
+            world.count["lone transactions that outlasted recovery_s"] += 1
 
     def _let_faults_settle(self, world: World, load: Load) -> None:
         """Give sick servers a few timeouts in which to do harm, even if the load has ended."""

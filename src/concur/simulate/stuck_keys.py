@@ -4,7 +4,8 @@ The repeats are left out of the history and the metrics: a checker may need each
 once. No recorded request follows them, so none can see their effects.
 
 If a commit takes longer than `recovery_s`, the servers abort it although no key is locked. They
-then recover new transactions at every repeat, whereas a stuck lock belongs to an old one.
+then recover new transactions at every repeat. A stuck key cannot be told from that, so the repeats
+end without a verdict, and the run counts this.
 """
 
 from collections import Counter
@@ -71,7 +72,7 @@ class Repeater:
         self.liveness, self.world = liveness, liveness.world
         self.client, self.op, self.pause_ns = client, last_op, pause_ns
         self._recoveries = _Recoveries()
-        self._outlasts_recovery = False
+        self.outlasts_recovery = False
 
     def repeat_all(self, commands: list[Any]) -> None:
         """Repeat each command in turn, and watch the servers' recoveries meanwhile."""
@@ -84,7 +85,7 @@ class Repeater:
         """Send `command` until it is not refused, and report a violation at the liveness bound."""
         world, liveness = self.world, self.liveness
         end_ns = world.now + liveness.bound_ns
-        while not (world.violations or self._outlasts_recovery):
+        while not (world.violations or self.outlasts_recovery):
             recovered = len(self._recoveries.transactions)
             refusal = self._send(command)
             if world.violations:
@@ -96,7 +97,7 @@ class Repeater:
             elif world.now < end_ns:
                 world.run(world.now + self.pause_ns)
             elif len(self._recoveries.transactions) > recovered:
-                self._outlasts_recovery = True
+                self.outlasts_recovery = True
             else:
                 world.violate(PROPERTY, *refusal)
 
