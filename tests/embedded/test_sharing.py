@@ -93,7 +93,10 @@ def test_a_deleted_directory_starts_afresh(embed, tmp_path):
     old = embed(directory=tmp_path / "data")
     old.counter("n").add()
     replica = psutil.Process(old.replica_pid)
+    replica.suspend()  # one that sees its storage moved, but not yet deleted, forbids a new cluster
+    until(lambda: replica.status() == psutil.STATUS_STOPPED)
     shutil.rmtree((tmp_path / "data").rename(tmp_path / "gone"))
+    replica.resume()
     until(lambda: has_ended(replica))
     assert embed(directory=tmp_path / "data").counter("n").add() == 1
 
