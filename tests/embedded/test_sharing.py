@@ -89,16 +89,39 @@ def test_edited_classes_replace_the_replica_only_on_request(embed, monkeypatch):
     assert old["tally"].add() == 22
 
 
-def test_a_deleted_directory_starts_afresh(embed, tmp_path):
+def move_by_copying(node, directory, target):
+    """Copy the storage of the running `node` to `target`, and delete `directory`."""
+    replica = psutil.Process(node.replica_pid)
+    # A replica that sees the rename before the deletion records a move.
+    replica.suspend()
+    until(lambda: replica.status() == psutil.STATUS_STOPPED)
+    shutil.copytree(directory / "storage", target)
+    shutil.rmtree(directory.rename(directory.with_name("gone")))
+    with suppress(psutil.NoSuchProcess):
+        replica.resume()
+    until(lambda: has_ended(replica))
+
+
+def test_a_deleted_temporary_directory_starts_afresh(embed, tmp_path):
     old = embed(directory=tmp_path / "data")
     old.counter("n").add()
-    replica = psutil.Process(old.replica_pid)
-    replica.suspend()  # one that sees its storage moved, but not yet deleted, forbids a new cluster
-    until(lambda: replica.status() == psutil.STATUS_STOPPED)
-    shutil.rmtree((tmp_path / "data").rename(tmp_path / "gone"))
-    replica.resume()
-    until(lambda: has_ended(replica))
+    move_by_copying(old, tmp_path / "data", tmp_path / "volume")
     assert embed(directory=tmp_path / "data").counter("n").add() == 1
+
+
+def test_a_move_to_another_volume_founds_no_cluster(embed, tmp_path, monkeypatch):
+    # The directory remains temporary for the replica, so only its owner can record the deletion.
+    (tmp_path / "other").mkdir()
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "other"))
+    data = tmp_path / "data"
+    old = embed(directory=data)
+    old.counter("n").add()
+    move_by_copying(old, data, tmp_path / "volume")
+    old.close()
+    with pytest.raises(concur.BadInput, match="moved while the node ran"):
+        embed(directory=data)
+    shutil.copytree(tmp_path / "volume", data / "storage", dirs_exist_ok=True)
+    assert embed(directory=data).counter("n").add() == 2
 
 
 PRELOADED = """

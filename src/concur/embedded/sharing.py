@@ -23,7 +23,9 @@ from concur.embedded.objects.execution import CodeMismatch
 from concur.embedded.process import ReplicaProcess
 from concur.embedded.shared_folder import POLL_S, Report, SharedFolder, control_address
 from concur.errors import BadInput, ConcurError, DefiniteError, IndefiniteError
+from concur.serve.lifecycle.progress import note_displacement
 from concur.serve.members.description import Description
+from concur.serve.storage.disk import is_temporary
 
 log = get_logger("concur.embed")
 
@@ -191,11 +193,20 @@ class SharedReplica:
         finally:
             self._child = None
             self._publish(Report("it is moving to another process"))
+            self._note_deletion()
             await child.stop()
+
+    def _note_deletion(self) -> None:
+        """Record a deletion for the replica, which may be stopped before it sees that itself."""
+        config = self._launch.config
+        storage = config.path(config.directory)
+        if self._folder.was_deleted() and not is_temporary(storage):
+            note_displacement(storage)
 
     def _wanted(self) -> str:
         if self._folder.was_deleted():  # any files at its path now belong to another cluster
-            raise BadInput(f"{self._launch.config.base}: deleted while in use; call embed again")
+            base = self._launch.config.base
+            raise BadInput(f"{base}: deleted while in use; put it back, and call embed again")
         try:
             return self._folder.read("wanted", str)
         except OSError:  # a process that is out of descriptors must not stop the replica

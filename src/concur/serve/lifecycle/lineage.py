@@ -25,7 +25,7 @@ from concur.messages import Count, decode, encode
 from concur.parts.recovery import damage_of
 from concur.serve.config import NODES_MAX
 from concur.serve.interfaces import Member
-from concur.serve.lifecycle.progress import ProgressFile, displacement_note
+from concur.serve.lifecycle.progress import ProgressFile, displacement_note, note_displacement
 from concur.serve.lifecycle.remedies import IF_STALE, Outdated, Remedy
 from concur.serve.ops.findings import Finding
 from concur.serve.service import Service
@@ -180,7 +180,8 @@ class Lineage(Service):
     def start(self) -> None:
         self._progress.open(self.server.store.syncs)
         self.server.store.on_sync.append(self._progress.write)
-        self._note_displacement(False)
+        with suppress(OSError):  # `findings` reports an unusable progress directory
+            displacement_note(self.server.store.disk.directory).unlink()
         self._timer = self.server.host.loop.call_later(SEND_S, self._poll)
 
     def stop(self) -> None:
@@ -189,16 +190,10 @@ class Lineage(Service):
             self._send(self._update(), *self.server.nodes)
             self._progress.close()
             ended = (each for each in self.server.failures if each.done() and not each.cancelled())
-            self._note_displacement(Displaced in [type(each.exception()) for each in ended])
+            is_displaced = Displaced in [type(each.exception()) for each in ended]
+            if is_displaced and not self.server.store.is_discarded():
+                note_displacement(self.server.store.disk.directory)
         self._store_marks()
-
-    def _note_displacement(self, is_displaced: bool) -> None:
-        note = displacement_note(self.server.store.disk.directory)
-        with suppress(OSError):  # `findings` reports an unusable progress directory
-            if not is_displaced:
-                note.unlink()
-            elif not (self._progress.error or self.server.store.is_discarded()):
-                note.touch(0o600)
 
     def link_up(self, peer: str) -> None:
         self._send(self._update(), peer)

@@ -33,7 +33,7 @@ class ProgressFile:
     def read(self) -> int:
         """Return the recorded number of syncs, or 0 if there is no valid record."""
         with suppress(OSError, ValueError, IndexError):
-            self._check_owner()
+            _check_owner(self.path.parent)
             data = self.path.read_bytes()
             if data == _encode(syncs := int(data.split()[1])):
                 return syncs
@@ -46,7 +46,7 @@ class ProgressFile:
         self.close()
         try:
             self.path.parent.mkdir(0o700, parents=True, exist_ok=True)
-            self._check_owner()
+            _check_owner(self.path.parent)
             self._file = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)
         except OSError as error:
             self.error = str(error)
@@ -70,10 +70,6 @@ class ProgressFile:
             os.close(self._file)
             self._file = -1
 
-    def _check_owner(self) -> None:
-        if self.path.parent.lstat().st_uid not in (0, os.geteuid()):
-            raise PermissionError("the directory belongs to another user")
-
 
 Witness = ProgressFile  # its name in release 0.4
 
@@ -85,6 +81,19 @@ def displacement_note(directory: Path) -> Path:
     """
     name = digest(os.fsencode(os.path.abspath(directory))).hex()
     return Path(env.progress_directory(), f"displaced-{name}")
+
+
+def note_displacement(directory: Path) -> None:
+    """Create the `displacement_note` of `directory`, unless the progress directory is unusable."""
+    note = displacement_note(directory)
+    with suppress(OSError):
+        _check_owner(note.parent)
+        note.touch(0o600)
+
+
+def _check_owner(directory: Path) -> None:
+    if directory.lstat().st_uid not in (0, os.geteuid()):
+        raise PermissionError("the directory belongs to another user")
 
 
 def _encode(syncs: int) -> bytes:

@@ -17,6 +17,7 @@ second sync may succeed although nothing reached the disk. The process must stop
 import contextlib
 import errno
 import os
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
@@ -395,6 +396,14 @@ def make_directories(folder: Path) -> None:
         if not path.exists():
             path.mkdir(exist_ok=True)  # another node may create a shared parent at the same time
             _sync_folder(path.parent)
+
+
+def is_temporary(folder: Path) -> bool:
+    """Return whether `folder` lies in the system's temporary directory."""
+    try:
+        return Path(tempfile.gettempdir()).resolve() in folder.resolve().parents
+    except OSError:
+        return False
 
 
 def _lock(lock: int) -> str:

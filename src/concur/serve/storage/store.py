@@ -33,7 +33,6 @@ that it reported durable. The node's peers do (`concur.serve.lifecycle.lineage`)
 """
 
 import errno
-import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext, suppress
 from functools import partial
@@ -56,6 +55,7 @@ from concur.serve.storage.disk import (
     Missing,
     Steps,
     SyncFailed,
+    is_temporary,
     run_steps,
 )
 from concur.serve.storage.disk import Locked as Locked  # released under this module
@@ -484,8 +484,7 @@ class Store:
         Elsewhere, a deletion may be the second half of a move to another volume.
         """
         try:
-            temporary = Path(tempfile.gettempdir()).resolve()
-            return temporary in self.disk.directory.resolve().parents and self.journal.is_deleted()
+            return is_temporary(self.disk.directory) and self.journal.is_deleted()
         except OSError:
             return False
 
