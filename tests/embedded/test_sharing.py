@@ -109,7 +109,7 @@ def test_a_deleted_temporary_directory_starts_afresh(embed, tmp_path):
     assert embed(directory=tmp_path / "data").counter("n").add() == 1
 
 
-def test_a_move_to_another_volume_founds_no_cluster(embed, tmp_path, monkeypatch):
+def test_a_move_to_another_volume_founds_no_cluster(embed, tmp_path, monkeypatch, caplog):
     # The directory remains temporary for the replica, so only its owner can record the deletion.
     (tmp_path / "other").mkdir()
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "other"))
@@ -117,7 +117,7 @@ def test_a_move_to_another_volume_founds_no_cluster(embed, tmp_path, monkeypatch
     old = embed(directory=data)
     old.counter("n").add()
     move_by_copying(old, data, tmp_path / "volume")
-    old.close()
+    until(lambda: "deleted while in use" in caplog.text)
     with pytest.raises(concur.BadInput, match="moved while the node ran"):
         embed(directory=data)
     shutil.copytree(tmp_path / "volume", data / "storage", dirs_exist_ok=True)

@@ -193,20 +193,15 @@ class SharedReplica:
         finally:
             self._child = None
             self._publish(Report("it is moving to another process"))
-            self._note_deletion()
             await child.stop()
-
-    def _note_deletion(self) -> None:
-        """Record a deletion for the replica, which may be stopped before it sees that itself."""
-        config = self._launch.config
-        storage = config.path(config.directory)
-        if self._folder.was_deleted() and not is_temporary(storage):
-            note_displacement(storage)
 
     def _wanted(self) -> str:
         if self._folder.was_deleted():  # any files at its path now belong to another cluster
-            base = self._launch.config.base
-            raise BadInput(f"{base}: deleted while in use; put it back, and call embed again")
+            config = self._launch.config
+            storage = config.path(config.directory)
+            if not is_temporary(storage):
+                note_displacement(storage)  # the replica may be stopped before it notices
+            raise BadInput(f"{config.base}: deleted while in use; put it back and call embed again")
         try:
             return self._folder.read("wanted", str)
         except OSError:  # a process that is out of descriptors must not stop the replica

@@ -12,7 +12,7 @@ from concur.errors import BadInput
 from concur.machines.kv import Get, Put
 from concur.parts.transfer import TakeSnapshot
 from concur.serve.lifecycle import progress
-from concur.serve.lifecycle.progress import ProgressFile
+from concur.serve.lifecycle.progress import ProgressFile, displacement_note, note_displacement
 from concur.serve.lifecycle.remedies import Outdated, Remedy
 from concur.serve.storage.disk import Displaced, SyncFailed
 from concur.serve.storage.store import Store
@@ -150,6 +150,17 @@ def test_only_a_deleted_temporary_directory_can_be_reused(tmp_path, monkeypatch,
             else:
                 with pytest.raises(BadInput, match="moved while the node ran"):
                     await cluster.launch("a")
+
+    play(scenario)
+
+
+def test_a_clean_stop_keeps_a_displacement_that_another_process_noted(tmp_path):
+    async def scenario():
+        async with Named(tmp_path, "a") as cluster:
+            await cluster.start()
+            note_displacement(tmp_path / "a")
+            await cluster["a"].stop()
+            assert displacement_note(tmp_path / "a").exists()
 
     play(scenario)
 
