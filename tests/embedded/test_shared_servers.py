@@ -58,11 +58,12 @@ SERVERS = {
 
 @pytest.mark.parametrize("server", SERVERS)
 def test_every_worker_embeds(tmp_path, server):
-    def hit():
+    def hit(may_fail=False):
         connection = http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE_S)
         with suppress(ConnectionError), closing(connection):
             connection.request("GET", "/")
-            return int(connection.getresponse().read())
+            response = connection.getresponse()
+            return None if may_fail and response.status == 500 else int(response.read())
 
     (port,), (arguments, app) = free_ports(1), SERVERS[server]
     (tmp_path / "app.py").write_text(CLASS + app)
@@ -73,7 +74,8 @@ def test_every_worker_embeds(tmp_path, server):
         if server != "preload":  # which reloads no code
             (tmp_path / "app.py").write_text(CLASS.replace("+= 1", "+= 1_000_000") + app)
             master.send_signal(signal.SIGHUP)
-            until(lambda: (hit() or 0) >= 1_000_007)
+            # An old worker fails if it must start the replica, which imports the edited file.
+            until(lambda: (hit(may_fail=True) or 0) >= 1_000_007)
     finally:
         master.terminate()
         master.wait(DEADLINE_S)
