@@ -83,7 +83,10 @@ class Objects:
         if result[0] == execution.MISMATCH:
             problem = stored.decode(result[1])
             if executor.accepts_edits:  # the replicated result cannot depend on this option
-                advice = "delete the directory, since accept_edits needs unchanged fields"
+                advice = (
+                    "stop the program and delete the directory, "
+                    "since accept_edits needs unchanged fields"
+                )
                 problem = problem.replace("with embed(accept_edits=True)", advice)
             raise execution.CodeMismatch(problem + differences)
         unpack(result, None)
