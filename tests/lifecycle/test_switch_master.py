@@ -97,17 +97,23 @@ def test_nodes_on_wildcard_addresses_name_only_themselves(monkeypatch):
         assert [switches(link) for link in links] == [[], [switch(a, b)], [switch(a, c)]]
 
 
-def test_a_node_that_restarts_while_cut_off_names_no_master_until_it_can_read():
+def test_the_first_node_of_a_cluster_that_starts_names_itself():
+    with founded() as (site, *hosts):
+        for host in hosts:
+            site.kill(host)
+        first = hosts[0]
+        site.start(first, "--bootstrap")
+        site.wait(1)
+        assert site.redis(first, ASK).startswith(b"*2")
+
+
+def test_a_node_that_restarts_while_cut_off_soon_names_no_master():
     with founded() as (site, a, _, _):
         site.kill(a)
         cut_off(site, a)
         site.start(a, "--bootstrap")
-        answers = set()
-        for _ in range(20):
-            site.wait(0.25)
-            answers.add(site.redis(a, ASK))
-        assert b"*-1\r\n" in answers
-        assert not any(answer.startswith(b"*2") for answer in answers if answer)
+        site.wait(5)
+        assert site.redis(a, ASK) == b"*-1\r\n"
         site.heal()
         site.wait(8)
         assert site.redis(a, ASK).startswith(b"*2")

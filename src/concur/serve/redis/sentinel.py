@@ -1,9 +1,11 @@
 """Answer SENTINEL and publish its events, so that clients find a node that serves.
 
-Every node is a sentinel, and names itself as the master, unless it is cut off, has yet to reach a
-majority, or is a spare, which refuses subscriptions and some scripts. Clients ask their sentinels
-in turn until one names a master, so the answers need not agree. `concur.serve.redis.failover`
-decides what to publish.
+Every node is a sentinel, and names itself as the master, unless it is cut off or is a spare, which
+refuses subscriptions and some scripts. Clients ask their sentinels in turn until one names a
+master, so the answers need not agree. `concur.serve.redis.failover` decides what to publish.
+
+A node that is still waiting for its peers to start names itself too. A request then waits for
+them, whereas redis-py gives up at once if no sentinel names a master.
 
 A connection that may read subscribes to `+switch-master` as to any channel. One that may not is a
 *listener*: it is kept here, apart from `PubSub`, so that no message of an application reaches it.
@@ -44,15 +46,13 @@ class Sentinel:
         self._listeners: dict[RespConnection, dict[bytes, None]] = {}  # each with its channels
         self.on_stop: Callable[[], None] = lambda: None
         """Called before a node that is stopping closes its connections."""
-        self.is_starting: Callable[[], bool] = lambda: False
-        """Returns whether the node has yet to reach a majority for the first time."""
         self.address = ""
         """This node's address. By default it is the one at which the client has reached it."""
 
     @property
     def is_down(self) -> bool:
         """Whether clients should use another node."""
-        return self.is_starting() or self._gateway.outage.is_cut_off or self._gateway.is_spare
+        return self._gateway.outage.is_cut_off or self._gateway.is_spare
 
     def answer(self, conn: "RespConnection", args: list[bytes]) -> bytes | None:
         """Return the reply, or None for an unknown subcommand. Raises `CommandError`."""

@@ -194,7 +194,6 @@ async def _watch_majority(
         submitter.submit([encode(Get(b""))], False, lambda found: done(isinstance(found, list)))
 
     majority = Majority(server, probe)
-    gateway.sentinel.is_starting = majority.is_yet_to_be_reached
     failover = Failover(gateway, nodes, address, probe)
     nodes.on_change = failover.on_peer_change
     gateway.sentinel.on_stop = failover.on_stop

@@ -30,7 +30,6 @@ class Majority:
         self._patience_s_max = patience_s_max
         self._suspected_s = 0.0
         self._is_probing = self._is_lost = self._minority_serves = False
-        self._was_reached = False
         self.is_in_doubt = False
         """Whether links to a majority are down, and no probe has succeeded without them."""
         self._leaderless_s = LEADERLESS_S
@@ -64,24 +63,10 @@ class Majority:
         """Whether the last call of `is_lost` left a suspicion that no probe has cleared."""
         return self._suspected_s > 0
 
-    def is_yet_to_be_reached(self) -> bool:
-        """Return whether the node has had no link to a majority or a leader since it started.
-
-        This looks at the links anew, so it is false as soon as the node can answer a read.
-        """
-        if not self._was_reached:
-            server = self._server
-            lacks_links, _ = self._suspicions()
-            leader = server.replica_status().leader or server.config.node
-            follows = leader != server.config.node and server.transport.reaches(leader)
-            self._was_reached = follows or not lacks_links
-        return not self._was_reached
-
     def _on_probe(self, has_succeeded: bool) -> None:
         self._is_probing = False
         self._minority_serves = has_succeeded
         if has_succeeded:
-            self._was_reached = True
             self._suspected_s = 0.0
             self._is_lost = False
 
