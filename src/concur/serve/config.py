@@ -37,7 +37,7 @@ token_file = "token"            # for the admin endpoint
 peer_password_file = ""         # what nodes prove to each other, with [users] and without TLS
 second_token_file = ""          # also accepted, during a rotation; each secret has such a setting
 signing_keys = ""               # for xpaxos: the folder with r1.sign, and each node's .pub file
-public_member_list = false      # etcd and Sentinel clients may ask for the nodes without a login
+public_member_list = false      # clients may list the nodes without a login; or ["etcd", "redis"]
 insecure = false                # or the names of single listeners: ["admin"]
 
 [users]                         # optional; read again while the node runs
@@ -128,12 +128,23 @@ class Security(msgspec.Struct, frozen=True):
     second_password_file: str = ""
     second_token_file: str = ""
     second_peer_password_file: str = ""
-    public_member_list: bool = False
+    public_member_list: bool | tuple[Literal["etcd", "redis"], ...] = False
     signing_keys: str = ""
 
     def is_insecure(self, listener: str) -> bool:
         """Return whether `listener` may be unprotected beyond loopback."""
         return listener in self.insecure if isinstance(self.insecure, tuple) else self.insecure
+
+    def listeners_with_public_members(self, has_etcd: bool) -> frozenset[str]:
+        """Return where clients may ask for the members without a login.
+
+        `true` opens one kind of listener, so that a setting for etcd's clients opens nothing else.
+        """
+        if isinstance(self.public_member_list, tuple):
+            return frozenset(self.public_member_list)
+        if not self.public_member_list:
+            return frozenset()
+        return frozenset(["etcd" if has_etcd else "redis"])
 
 
 class UserEntry(msgspec.Struct, frozen=True, kw_only=True):

@@ -289,9 +289,27 @@ def test_the_members_are_public_only_with_the_setting_that_the_refusal_names(tmp
             assert reply["error"] == "etcdserver: user name is empty"
             assert "public_member_list = true" in reply["message"]
             cluster.write(security=PEERS | {"public_member_list": True})
-            await eventually(lambda: cluster["a"].users.lists_members_to_all)
+            await eventually(lambda: cluster["a"].users.public_members)
             assert "members" in await cluster.etcd("cluster/member/list")
             assert "error" in await cluster.etcd("maintenance/status")
+
+    run(main())
+
+
+def test_public_members_on_the_etcd_port_open_a_redis_port_only_if_it_is_named(tmp_path):
+    jobs = {"protocol": "raft", "directory": "jobs", "redis": "127.0.0.1:0"}
+
+    async def main():
+        cluster = Guarded(tmp_path, machine="coordination", groups={"jobs": jobs})
+        cluster.write(security=PEERS | {"public_member_list": True})
+        async with cluster:
+            guest = await cluster.redis(server=cluster["a"].groups["jobs"])
+            assert "members" in await cluster.etcd("cluster/member/list")
+            assert (await guest.ask("SENTINEL", "CKQUORUM", "x")).startswith(b"-NOAUTH")
+            cluster.write(security=PEERS | {"public_member_list": ["etcd", "redis"]})
+            await eventually(lambda: "redis" in cluster["a"].users.public_members)
+            assert "members" in await cluster.etcd("cluster/member/list")
+            assert (await guest.ask("SENTINEL", "CKQUORUM", "x")).startswith(b"-ERR No such")
 
     run(main())
 

@@ -18,7 +18,7 @@ class Node(Rig):
         super().__init__(**options)
         self.users = Users()
         self.users.update(User(str(role), role, frozenset([""]), "", (b"pw",)) for role in Role)
-        self.users.list_members_to_all(is_public)
+        self.users.list_members_to_all(frozenset(["redis"] if is_public else []))
         self.gateway.users = RedisUsers(self.users, "", self.gateway.connections)
         self.gateway.sentinel.address = "h:2"
 
@@ -107,7 +107,7 @@ def test_only_a_guest_stays_without_a_login_and_only_while_the_setting_holds():
     node.fire_timers()
     assert stranger.wire.aborted
     assert not guest.wire.closing
-    node.users.list_members_to_all(False)
+    node.users.list_members_to_all(frozenset(["etcd"]))
     assert guest.wire.aborted
 
 

@@ -1,4 +1,4 @@
-"""Let Redis clients ask for a node without a login, if `security.public_member_list` is set."""
+"""Let Redis clients ask for a node without a login, if `public_member_list` allows that."""
 
 from typing import TYPE_CHECKING
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 REFUSED = (
     "it sent no password; give it one, or if it only asks this node as a sentinel, set "
-    "public_member_list = true in [security]"
+    'public_member_list = true in [security], or ["etcd", "redis"] if the node has an etcd port'
 )
 
 GREETINGS = frozenset(("hello", "client", "ping", "unsubscribe"))
@@ -39,7 +39,7 @@ class Discovery:
         is_discovery = _is_discovery(command, args)
         if not (is_discovery or command in GREETINGS):
             return False
-        if not self._users.lists_members_to_all:
+        if "redis" not in self._users.public_members:
             if is_discovery or command == "hello":  # a client of RESP3 gets no further than HELLO
                 self._refusals.note(conn.endpoint("peername"), REFUSED)
             return False
@@ -63,6 +63,6 @@ class Discovery:
         self._guests.pop(conn, None)
 
     def _close_outdated(self) -> None:
-        if not self._users.lists_members_to_all:
+        if "redis" not in self._users.public_members:
             for conn in list(self._guests):
                 conn.abort()

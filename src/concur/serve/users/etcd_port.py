@@ -54,7 +54,7 @@ class EtcdUsers:
         """Return the error that ends `call`, or None if it is admitted. Sets `call.user`."""
         needed = method.role_of(request)
         lists_members = method.request is pb.MemberListRequest
-        if needed is Role.ANYONE or (lists_members and self._users.lists_members_to_all):
+        if needed is Role.ANYONE or (lists_members and "etcd" in self._users.public_members):
             return None
         name = call.token.rpartition(b".")[0].decode("latin-1")
 

@@ -208,7 +208,9 @@ class Reload(Service):
 
     def _adopt(self, reading: Reading) -> list[str]:
         self._reading = reading
-        self.users.list_members_to_all(reading.security.public_member_list)
+        config = reading.config
+        has_etcd = any(group.listen.etcd for group in (config, *config.others()))
+        self.users.list_members_to_all(reading.security.listeners_with_public_members(has_etcd))
         self.users.certificates |= {each.certificate for each in reading.entries.values()}
         return self.users.update(reading.users())
 

@@ -63,8 +63,8 @@ class Users:
     def __init__(self) -> None:
         self.refused = Counter(peers=0, redis=0, etcd=0, admin=0)
         """The number of refused logins at each port."""
-        self.lists_members_to_all = False
-        """The setting `security.public_member_list`."""
+        self.public_members: frozenset[str] = frozenset()
+        """The listeners that `security.public_member_list` opens: "etcd", "redis" or both."""
         self.certificates: set[str] = set()
         """Each `certificate` that `[users]` has listed since the process started."""
         self._by_name: dict[str, User] = {}
@@ -82,11 +82,11 @@ class Users:
                 close_outdated()
         return changed
 
-    def list_members_to_all(self, is_public: bool) -> None:
+    def list_members_to_all(self, listeners: frozenset[str]) -> None:
         """Apply `security.public_member_list`, and close the connections that depended on it."""
-        was_public = self.lists_members_to_all
-        self.lists_members_to_all = is_public
-        if was_public and not is_public:
+        closed = self.public_members - listeners
+        self.public_members = listeners
+        if closed:
             for close_outdated in self.on_change:
                 close_outdated()
 
