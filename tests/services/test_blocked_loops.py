@@ -11,6 +11,7 @@ from functools import partial
 
 import pytest
 
+from concur.errors import BadInput
 from concur.testing import Hosts, HostsStuck
 
 
@@ -133,8 +134,9 @@ def test_the_end_of_a_run_unwinds_every_blocked_loop(hosts, error):
 
 def test_a_stuck_run_says_where_each_loop_blocks(hosts):
     place = r"blocks its event loop at \S+test_blocked_loops.py:\d+ in block"
-    with pytest.raises(HostsStuck, match=rf"a {place}\n  b {place}"):
+    with pytest.raises(HostsStuck, match=rf"a {place}\n  b {place}") as stuck:
         run(hosts, a=partial(blocking, 500), b=partial(blocking, 500))
+    assert isinstance(stuck.value, BadInput)  # what release 0.7 raised
 
 
 def test_a_blocked_loop_may_retry_the_assertion_of_a_thread(hosts):
@@ -214,3 +216,40 @@ def test_hosts_have_virtual_time_under_gevent():
     pytest.importorskip("gevent")
     output = subprocess.check_output([sys.executable, "-c", UNDER_GEVENT], text=True, timeout=60)
     assert output.split() == ["called", "61"] * 2
+
+
+LOCALS_UNDER_GEVENT = """
+from gevent import monkey
+monkey.patch_all()
+import asyncio, threading
+from concur.testing import Hosts
+
+local = threading.local()
+local.count = 1
+local.doomed = True
+made = []
+
+async def first():
+    local.count += 1
+    del local.doomed
+    made.append(threading.local())
+    made[0].word = "kept"
+
+async def second():
+    await asyncio.sleep(1)
+    local.count += 1
+    print(made[0].word)
+
+with Hosts() as hosts:
+    hosts.client("first", first)
+    hosts.client("second", second)
+    hosts.run()
+print(vars(local), made[0].word)
+"""
+
+
+def test_event_loops_share_the_thread_locals_of_the_test_under_gevent():
+    pytest.importorskip("gevent")
+    command = [sys.executable, "-c", LOCALS_UNDER_GEVENT]
+    output = subprocess.check_output(command, text=True, timeout=60)
+    assert output.splitlines() == ["kept", "{'count': 3} kept"]

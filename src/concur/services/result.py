@@ -4,7 +4,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any
 
-from concur.errors import ConcurError
+from concur.errors import BadInput, ConcurError
 
 STALL = "stall"
 
@@ -15,6 +15,10 @@ ERRORS_LISTED_MAX = 5
 
 class HostsStuck(ConcurError):
     """The clients did not return within `timeout_s`. The message says where each host waits."""
+
+
+class HostsStuckInBlockingCall(HostsStuck, BadInput):
+    """A host's event loop was blocked at the time limit. Programs may catch that as `BadInput`."""
 
 
 @dataclass(eq=False)

@@ -53,7 +53,7 @@ from concur.services.raised import watch_raised
 from concur.services.real_clocks import watch_real_clocks, watched_clocks
 from concur.services.real_sockets import RealSockets
 from concur.services.releases import Releases
-from concur.services.result import STALL, HostsRun, HostsStuck
+from concur.services.result import STALL, HostsRun, HostsStuck, HostsStuckInBlockingCall
 from concur.services.sandbox import Sandbox
 from concur.services.script import Script, ScriptedFaults
 from concur.services.sockets import NetworkLoop
@@ -567,7 +567,8 @@ class Runner:
         lines += self.faults.describe_drops([host.ip for host in waiting + self._servers])
         if "PostgreSQL" in self._databases:
             lines.append(POSTGRESQL_CLOCK)
-        return HostsStuck("\n".join(lines))
+        kind = HostsStuckInBlockingCall if self.scheduler.blocked_loops else HostsStuck
+        return kind("\n".join(lines))
 
     def _states(self, host: UserHost) -> list[str]:
         """Return phrases that say what a host is doing, each to follow the host's name."""

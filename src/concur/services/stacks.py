@@ -6,20 +6,18 @@ variables, the exception that is being handled, and the depth of recursion.
 """
 
 import contextvars
-import gc
 import operator
-import sys
 import traceback
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
 from types import FrameType
-from typing import Any
 
 from greenlet import getcurrent, greenlet
 
 from concur._internal.green import AsyncioState, exchange_state
 from concur.services.escapes import guard
+from concur.services.gevent_locals import GeventLocals
 from concur.services.patches import inherit_patches
 from concur.services.tracing import resume_tracing
 
@@ -34,7 +32,8 @@ class Stack:
         self._turn = turn
         self._cleanup: Callable[[], object] | None = None
         self._error: BaseException | None = None
-        self._inherit = _inherit_locals()
+        self._inherit = _inherit_sandbox()
+        self._locals = GeventLocals()
         self._clock = getcurrent()
         # C code makes the switch between turns. A frame that stayed open would make coverage.py
         # attribute the lines of the test to another file.
@@ -46,6 +45,7 @@ class Stack:
 
     def _take_turns(self) -> Iterator[Callable[[], object]]:
         """Yield the switch back to the clock after each turn, and end with the cleanup."""
+        self._locals.adopt(self._clock)
         self._inherit()
         while self._cleanup is None:
             try:
@@ -54,12 +54,14 @@ class Stack:
                 self._error = error
             self._top = self._base
             yield self._clock.switch
+            self._locals.adopt(self._clock)
         self._inherit()
         self._cleanup()
 
     def resume(self) -> None:
         """Begin or continue a turn, and return when it ends or is suspended. Raises its errors."""
         self._top.switch()
+        self._locals.adopt(self._base)
         if (error := self._error) is not None:
             self._error = None
             raise error
@@ -72,6 +74,8 @@ class Stack:
             self._clock.switch()
         finally:
             exchange_state(state)
+        if self._top is self._base:
+            self._locals.adopt(self._clock)
         resume_tracing()
 
     def frames(self) -> list[FrameType]:
@@ -95,28 +99,18 @@ class Stack:
             cleanup()
             return
         self._cleanup = cleanup
-        self._inherit = _inherit_locals()
+        self._inherit = _inherit_sandbox()
+        self._clock = getcurrent()
         self._base.switch()
 
 
-def _inherit_locals() -> Callable[[], None]:
-    """Return a function that copies the caller's thread-local state, which gevent splits."""
+def _inherit_sandbox() -> Callable[[], None]:
+    """Return a function that gives a stack the caller's sandbox, as it needs under gevent."""
     inherit = inherit_patches()
     report = guard.report
-    copies = [(local, dict(local.__dict__)) for local in _gevent_locals()]
 
     def enter() -> None:
-        for local, values in copies:
-            local.__dict__.update(values)
         inherit()
         guard.report = report
 
     return enter
-
-
-def _gevent_locals() -> list[Any]:
-    """Return the objects that gevent has put in place of a `threading.local`."""
-    module = sys.modules.get("gevent.local")
-    if module is None:
-        return []
-    return [each for each in gc.get_objects() if issubclass(type(each), module.local)]
