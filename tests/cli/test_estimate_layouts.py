@@ -136,24 +136,24 @@ def test_too_many_sites_are_counted_first():
 @pytest.mark.parametrize(
     ("layout", "voters"),
     [
-        ("a=2 b=2 --witness a", "aaabb"),
-        ("a=2 b=2 --witness a --replicas 5", "aaabb"),
+        ("a=2 b=2 --witness a", "aabb"),
+        ("a=3 b=2 --witness a", "aaabb"),
         ("a=2 b=2 --witness c", "aabbc"),
-        ("a=2,b --witness b", "aabb"),
+        ("a=2,b,c --witness c", "aabc"),
         ("a,a,b,b --witness a", "aabb"),
         ("a=2 b=2 --witness a --replicas 4", "aabb"),
     ],
 )
-def test_beside_counts_a_witness_is_one_more_voter(layout, voters):
+def test_a_witness_in_a_listed_site_is_one_of_its_servers(layout, voters):
     found = answered(f"raft {layout}")
     assert "".join(sorted(found["replica_regions"])) == voters
     assert concur_json(*shlex.split(found["command"])[1:]) == found
 
 
-@pytest.mark.filterwarnings("ignore:each witness")
-def test_only_estimate_adds_the_witness_to_the_counts():
+@pytest.mark.filterwarnings("ignore:a witness in")
+def test_estimate_counts_a_witness_as_compare_does():
     layout = {"replica_regions": {"virginia": 2, "tokyo": 2}, "witness": "Virginia"}
-    assert len(estimate("raft", network="wan-3", **layout).replica_regions) == 5
+    assert len(estimate("raft", network="wan-3", **layout).replica_regions) == 4
     assert setting(network="wan-3", **layout).replicas == 4
 
 
@@ -170,8 +170,8 @@ def test_a_verdict_that_writes_continue_names_its_sites(line, names):
 
 
 @pytest.mark.parametrize("sites", ["a=2,b=2,c=1", "a=2,b=2,c"])
-def test_a_further_voter_in_a_site_with_data_gets_a_note(sites):
+def test_a_witness_in_a_listed_site_gets_a_note(sites):
     line = ("estimate", "raft", sites, "--witness", "c")
-    assert "makes 6; if the counts include it, give --replicas 5" in concur(*line).stderr
+    assert "makes 5 voters; if it is one more, add it" in concur(*line).stderr
     assert concur(*line, "--replicas", "5").stderr == ""
     assert len(concur_json(*line, "--replicas", "5")["replica_regions"]) == 5

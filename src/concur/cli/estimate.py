@@ -34,7 +34,7 @@ class Question(Options):
     witness: list[str] | None = PLACEMENT.option(
         "The site of each voter without data: MongoDB's arbiters, Galera's garbd, or all of "
         "Patroni's DCS members, Kafka's controllers or Redis's Sentinels. For a protocol, a "
-        "witness is one more voter beside counts, and one of the servers in a plain list.",
+        "witness in a listed site is one of its servers, and elsewhere one more.",
         "A,B,...",
         flag="--witness --arbiter --arbiters",
     )
@@ -115,7 +115,7 @@ def estimate(
         found = answer(
             product,
             as_listed=True,
-            replica_regions=_voters(product, servers, witnesses, question.replicas),
+            replica_regions=_places(servers),
             witness=_places(witnesses),
             read_replicas=_places(readers),
             leader=question.leader,
@@ -164,26 +164,6 @@ def _places(text: str) -> str | None:
     if _is_mixed(text):
         return ",".join(each_server(text, REPLICAS_MAX))
     return text or None
-
-
-def _voters(spec: str, servers: str, witnesses: str, replicas: int | None) -> str | None:
-    """Return the `replica_regions`. Once counts become a plain list, it includes the witnesses."""
-    from concur.comparison.candidates import candidate
-    from concur.comparison.region_lists import each_server
-    from concur.comparison.setting import REPLICAS_MAX
-    from concur.products import is_product
-    from concur.search.typed_sites import note_added_witnesses
-
-    if is_product(spec) or not _is_mixed(servers):
-        return _places(servers)
-    voters = each_server(servers, REPLICAS_MAX)
-    further = each_server(witnesses, REPLICAS_MAX)
-    total = candidate(spec).replicas or replicas
-    if total is None:
-        note_added_witnesses(voters, further, "--replicas ")
-    if total in (None, len(voters + further)):
-        voters += further
-    return ",".join(voters)
 
 
 @contextmanager

@@ -21,9 +21,8 @@ from concur.comparison.formatting import figure_range
 from concur.comparison.keywords import SettingKeywords
 from concur.comparison.phases import ByRegion
 from concur.comparison.placement import Placement, election_warnings, place, vote_s
-from concur.comparison.region_lists import by_count, names_of
+from concur.comparison.region_lists import names_of
 from concur.comparison.setting import (
-    REPLICAS_MAX,
     WORKLOAD,
     Setting,
     note_padding,
@@ -47,7 +46,6 @@ from concur.search.estimate_inputs import (
     STEADY_LOAD,
     EstimateArguments,
     command,
-    counts_with_witnesses,
     serves_usual_load,
     unmeasured_network,
     without_latency,
@@ -59,7 +57,7 @@ from concur.search.routes import median_route
 from concur.search.shape import Cluster, after, losses, shape_of
 from concur.search.site_losses import domain_kind, failure_domains, with_latency, write_range_ms
 from concur.search.survival import all_tiers, excess, survived, survives
-from concur.search.typed_sites import note_added_witnesses, note_reading
+from concur.search.typed_sites import note_counted_witnesses, note_reading
 from concur.simulate.costs import Costs
 from concur.simulate.networks import Network, note_unplaced
 from concur.workloads import Workload
@@ -110,7 +108,7 @@ def estimate(
         The deployment. As for `compare`, which places the servers in the same way. For a
         product, or without a network, the servers are exactly those listed. A product's `witness`
         lists its further voters without data, such as arbiters, controllers or Sentinels.
-        Unlike in `compare`, a protocol's witness is always one more voter beside counts by site.
+        A protocol's witness in a site of `replica_regions` is one of the servers listed there.
     network, workload, machine, clients, client_regions, gateway, costs, disk_sync_ms, prices
         Each replaces that field of the `Situation`.
     cpu_budget, faults
@@ -186,17 +184,13 @@ def answer(
     lacks_load = not unmeasured and situation.workload is None and serves_usual_load(one)
     if as_listed and lacks_load:
         defaults["workload"] = STEADY_LOAD
-    placed = keywords | defaults
-    if one and (counts := counts_with_witnesses(layout, one.replicas or layout.replicas)):
-        placed["replica_regions"] = counts
-        if not (one.replicas or layout.replicas):
-            data = by_count("replicas", layout.replica_regions, REPLICAS_MAX)
-            witnesses = by_count("witnesses", layout.witness, REPLICAS_MAX)
-            note_added_witnesses(data, witnesses, "--replicas " if as_listed else "replicas=")
     if unmeasured and not as_listed and isinstance(layout.replica_regions, str):
         note_reading(layout.replica_regions)
-    estimator = Estimator(**placed)
+    estimator = Estimator(**keywords | defaults)
     given = estimator.given
+    if one and (layout.is_exact or as_listed) and not (one.replicas or layout.replicas):
+        voters = len(given.replica_regions + given.witnesses)
+        note_counted_witnesses(sites, names_of(layout.witness), voters)
     # These become the result's `command`. The command has other defaults than this function, so it
     # must spell out ours to give the same answer.
     repeated = keywords.copy()

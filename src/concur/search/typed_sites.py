@@ -53,15 +53,15 @@ def note_reading(text: str) -> None:
     warn_softly(InputWarning(f"read {names} as {reading}; for {purpose}, write {meant}"))
 
 
-def note_added_witnesses(data: Sequence[str], witnesses: Sequence[str], option: str) -> None:
-    """Warn if a witness is a further voter in a site with data. `option` sets the total."""
-    shared = Counter(map(str.lower, witnesses)) & Counter(map(str.lower, data))
+def note_counted_witnesses(sites: Sequence[str], witnesses: Sequence[str], voters: int) -> None:
+    """Warn if a witness is in one of the `sites`, where the user may have meant one more voter."""
+    witness_sites = set(map(str.lower, witnesses))
+    shared = [site for site in sites if site.lower() in witness_sites]
     if not shared:
         return
-    total = len(data) + len(witnesses)
     message = (
-        f"each witness in {listed(shared)} is one more voter, which makes {total}; if the counts "
-        f"include it, give {option}{total - shared.total()}"
+        f"a witness in {listed(shared)} is one of the servers listed there, which makes "
+        f"{counted(voters, 'voter')}; if it is one more, add it to that site's count"
     )
     warn_softly(InputWarning(message))
 
