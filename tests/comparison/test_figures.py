@@ -73,7 +73,7 @@ def test_the_workload_shows_an_outage_that_the_probes_missed(task):
     assert done.metrics["unavailable_s"] == 2
     assert done.unavailable_s_by_region == {"lan": {"read": 0, "write": 2}}
     assert done.outage_source == "workload"
-    assert done.cluster_outage_s is None
+    assert done.cluster_outage_s == 2
 
 
 def test_a_probe_that_saw_an_outage_decides_its_length(task):
@@ -101,11 +101,11 @@ def test_the_note_says_why_an_outage_comes_from_the_workload(task):
     assert notes(unprobed) == [FROM_WORKLOAD]
 
 
-def test_seeds_without_an_outage_do_not_stand_for_the_clusters_part_of_a_missed_one(task):
+def test_a_missed_outage_counts_towards_the_clusters_median(task):
     calm = run_of(task, recording_of(task, prompt(1, 3)))
     missed = run_of(task, recording_of(task, STALLED))
-    assert cluster_outage_s([calm]) == 0
-    assert cluster_outage_s([calm, missed]) is None
+    assert cluster_outage_s([calm, calm, missed]) == 0
+    assert cluster_outage_s([calm, missed, missed]) == 2
 
 
 def test_the_first_timeout_of_an_idle_client_is_no_outage(task):

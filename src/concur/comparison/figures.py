@@ -154,7 +154,11 @@ def _with_probes(run: Run, probed: Probed) -> Run:
     """Add what the probes found. A cluster has recovered only if they too were served."""
     recovered = run.recovered and probed.recovered
     # The probes have missed an outage if the workload's figure exceeds theirs.
-    missed = any(run.metrics[name] > seen for name, seen in probed.outages.metrics().items())
+    seen_s = probed.outages.metrics()
+    missed_s = [run.metrics[name] for name in seen_s if run.metrics[name] > seen_s[name]]
+    cluster_outage_s = probed.cluster_outage_s
+    if cluster_outage_s is not None:  # no part of a missed outage is known to be a client's timeout
+        cluster_outage_s = max([cluster_outage_s, *missed_s])
     return replace(
         run,
         calm_gap_s=probed.calm_gap_s,
@@ -162,9 +166,9 @@ def _with_probes(run: Run, probed: Probed) -> Run:
         recovered=recovered,
         phases={} if recovered is False else run.phases,
         more_clients_may_help=run.more_clients_may_help and recovered is not False,
-        outage_source="workload" if missed else "probes",
-        missed_by_probes=missed,
-        cluster_outage_s=None if missed else probed.cluster_outage_s,
+        outage_source="workload" if missed_s else "probes",
+        missed_by_probes=bool(missed_s),
+        cluster_outage_s=cluster_outage_s,
     )
 
 

@@ -179,8 +179,6 @@ def outage_source(runs: Sequence[Run]) -> str:
 
 def cluster_outage_s(runs: Sequence[Run]) -> float | None:
     """Return the median downtime without the clients' timeouts; None if it was not measured."""
-    if any(one.missed_by_probes for one in runs):  # the median of the others would be too low
-        return None
     values = [one.cluster_outage_s for one in runs if one.cluster_outage_s is not None]
     return statistics.median(values) if values else None
 
