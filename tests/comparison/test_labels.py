@@ -5,7 +5,7 @@ import pytest
 from concur import ProtocolSearch, Raft, estimate, options
 from concur.calibration import calibrate
 from concur.comparison.compare import prepare
-from concur.errors import BadInput
+from concur.errors import BadInput, InputWarning
 from concur.explorer import Exploration
 from concur.testing import parametrize_with_checks
 
@@ -41,14 +41,30 @@ def test_a_skipped_protocol_goes_by_its_name_in_the_dict():
     assert list(plan.skipped) == ["single"]
 
 
-@pytest.mark.parametrize("key", [Raft, 1, "", " ", "two\nlines", "\x1b[2J"])
+@pytest.mark.parametrize("key", [Unbatched, 1, "", " ", "two\nlines", "\x1b[2J"])
 def test_a_key_must_be_a_line_of_text(key):
     with pytest.raises(BadInput, match="is not a name"):
         prepare({key: Raft()})
 
 
 def test_a_bad_value_is_reported_with_its_key():
-    with pytest.raises(BadInput, match=r"protocols\['raft'\]: .* expected a Protocol"):
+    with pytest.raises(BadInput, match=r"protocols\['leases'\]: .* expected a Protocol"):
+        prepare({"leases": {"reads": "lease"}})
+
+
+@pytest.mark.parametrize("value", [None, 1.5, "tab:blue", "Raft, n=5", "zookeeper"])
+def test_a_dict_with_other_values_lists_its_keys(value):
+    protocols = dict.fromkeys(["raft:replicas=3", Raft(reads="lease"), Renamed], value)
+    assert prepare(protocols).candidates == prepare(list(protocols)).candidates
+
+
+@pytest.mark.parametrize("value", [Raft(reads="lease"), "raft:reads=lease"])
+def test_a_protocols_name_may_be_the_key_of_other_settings(value):
+    assert prepare({"raft": value}).protocols == (Raft(reads="lease"),)
+
+
+def test_parameters_in_place_of_a_protocol_are_not_dropped_in_silence():
+    with pytest.warns(InputWarning, match="only its keys are used"):
         prepare({"raft": {"reads": "lease"}})
 
 
@@ -62,7 +78,7 @@ def test_a_bad_value_is_reported_with_its_key():
         lambda protocols: Exploration.loads("{}", protocols=protocols),
     ],
 )
-def test_other_functions_refuse_a_dict(call):
+def test_other_functions_refuse_a_dict_whose_values_would_be_lost(call):
     with pytest.raises(BadInput, match=r"expected (a list|one protocol)"):
         call({"raft": Raft(reads="lease")})
 
@@ -72,28 +88,10 @@ def test_calibrate_refuses_a_dict():
         calibrate({"raft": Raft(reads="lease")})
 
 
-def test_the_dict_of_unreachable_handlers_still_lists_the_protocols_to_check():
-    unreachable = {"raft": {}}
-    mark = parametrize_with_checks(unreachable, unreachable=unreachable)
+@pytest.mark.parametrize("value", [{}, "the default", Raft, Raft()])
+def test_other_functions_take_the_keys_of_any_other_dict(value):
+    mark = parametrize_with_checks({"raft": value})
     assert mark.args[1][0].values[0] == Raft()
-
-
-@pytest.mark.parametrize(
-    ("protocols", "labels"),
-    [
-        ([Raft(), Unbatched()], ("raft (defaults)", "Unbatched")),
-        ([Unbatched(), "raft:reads=lease"], ("Unbatched", "raft:reads=lease")),
-        (["raft", f"{__name__}:Unbatched:reads=lease"], ("raft", "Unbatched:reads=lease")),
-        (
-            ["raft:reads=lease", Unbatched(), Unbatched(reads="lease")],
-            ("raft:reads=lease", "Unbatched (defaults)", "Unbatched (reads='lease')"),
-        ),
-    ],
-)
-def test_a_subclass_beside_its_base_has_the_name_of_its_class(protocols, labels):
-    plan = prepare(protocols)
-    assert plan.labels == labels
-    assert prepare(plan.candidates).labels == labels  # as in a rehearsal
 
 
 @pytest.mark.parametrize(
@@ -101,6 +99,8 @@ def test_a_subclass_beside_its_base_has_the_name_of_its_class(protocols, labels)
     [
         ([Unbatched(), "zab"], ("raft", "zab")),
         ([Raft(), Renamed()], ("raft", "renamed")),
+        ([Raft(), Unbatched()], ("raft (defaults)", "raft (defaults) again")),
+        ([Unbatched(), "raft:reads=lease"], ("raft", "raft:reads=lease")),
         ([Raft(), Raft(reads="lease")], ("raft (defaults)", "raft (reads='lease')")),
         ([Raft(), Raft()], ("raft (defaults)", "raft (defaults) again")),
     ],

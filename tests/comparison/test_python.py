@@ -108,6 +108,12 @@ def test_keys_that_look_like_generated_labels_are_kept():
     assert [row.protocol for row in labelled(found).found.rows] == list(protocols)
 
 
+def test_only_the_displayed_label_of_a_subclass_has_the_name_of_its_class():
+    found = compare([Raft(), Unbatched()], workload="uniform:keys=10", **SMALL)
+    assert found.rows[1].protocol == "raft (defaults) again"
+    assert labelled(found).found.rows[1].protocol == "Unbatched"
+
+
 def test_a_leader_that_a_key_hides_is_not_called_the_best():
     found = compare({"far": "raft:leader=tokyo"}, workload="uniform:keys=10", **SMALL)
     (line,) = placements(found)

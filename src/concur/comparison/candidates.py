@@ -7,15 +7,15 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 import concur.protocols
+from concur._internal.soft_warnings import warn_softly
 from concur._internal.structs import replace
 from concur.comparison.roles import lacks_roles, with_roles
 from concur.comparison.setting import REPLICAS_MAX, Setting
-from concur.comparison.subclasses import inherits_label
 from concur.core.base import Protocol, accepts_replicas, parse_parameter
-from concur.errors import BadInput, whole
+from concur.errors import BadInput, InputWarning, whole
 from concur.histories.weaker import implies, parse
 from concur.machines.transactions import Transactions
-from concur.protocols import as_protocol, split_settings
+from concur.protocols import as_protocol, names_protocols, split_settings
 from concur.workloads import (
     TRANSACTIONAL,
     default_machine,
@@ -62,6 +62,10 @@ class Candidate(msgspec.Struct, frozen=True):
 Named = str | Protocol | type[Protocol] | Candidate
 Selection = Named | Sequence[Named] | Mapping[str, Named] | None
 """The protocols of a comparison. None stands for all that suit."""
+IGNORED_VALUES = (
+    "protocols: the values of this dict are no protocols, so only its keys are used; to set "
+    "parameters, write {'leases': Raft(reads='lease')}, and otherwise pass list(protocols)"
+)
 
 
 def candidate(given: Named) -> Candidate:
@@ -103,7 +107,10 @@ def _keyed(key: object, given: Named) -> Candidate:
 
 def _candidates(protocols: Selection) -> list[Candidate]:
     if isinstance(protocols, Mapping):
-        return [_keyed(key, given) for key, given in protocols.items()]
+        if names_protocols(protocols):
+            return [_keyed(key, given) for key, given in protocols.items()]
+        if any(isinstance(value, Mapping) for value in protocols.values()):
+            warn_softly(InputWarning(IGNORED_VALUES))
     if protocols is None:
         protocols = concur.protocols.all_protocols()
     elif isinstance(protocols, str | Protocol | type | Candidate):
@@ -266,33 +273,15 @@ def _validated(one: Candidate, given: Setting) -> Candidate:
 
 
 def _labelled(candidates: list[Candidate]) -> list[Candidate]:
-    """Give each candidate a unique label."""
+    """Give each candidate a unique label; a repeated protocol shows its changed parameters."""
+    names = [one.protocol.label for one in candidates if not one.label]
     labels: list[str] = []
     for one in candidates:
-        label = _label(one, candidates)
+        label = one.label or one.protocol.label
+        if names.count(label) > 1:
+            changed = repr(one.protocol).partition("(")[2].removesuffix(")")
+            label += f" ({changed or 'defaults'})"
         while label in labels:
             label += " again"
         labels.append(label)
     return [replace(one, label=label) for one, label in zip(candidates, labels, strict=True)]
-
-
-def _label(one: Candidate, candidates: list[Candidate]) -> str:
-    """Return a label that tells `one` from the other `candidates`.
-
-    A subclass beside its base has its class's name. A repeated protocol shows its changed
-    parameters.
-    """
-    if one.key:
-        return one.label
-    name = one.protocol.label
-    namesakes = [other for other in candidates if other.protocol.label == name]
-    if any(inherits_label(one.protocol, other.protocol) for other in namesakes):
-        name = type(one.protocol).__name__
-        namesakes = [other for other in namesakes if type(other.protocol) is type(one.protocol)]
-    if one.label:
-        typed_name, colon, settings = one.label.partition(":")
-        return f"{name}{colon}{settings}" if typed_name == one.protocol.label else one.label
-    if sum(not other.label for other in namesakes) == 1:
-        return name
-    changed = repr(one.protocol).partition("(")[2].removesuffix(")")
-    return f"{name} ({changed or 'defaults'})"

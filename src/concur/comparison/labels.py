@@ -3,6 +3,7 @@
 Scripts select by `Row.protocol`, so these labels are only for display.
 """
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -35,7 +36,10 @@ def labelled(found: Results) -> Labelled:
 def _label(row: Row, rows: Sequence[Row]) -> str:
     if row.has_given_label:
         return row.protocol
-    name, _, listed = row.protocol.partition(" (")
+    label = row.protocol
+    if row.inherits_name:  # its class's name will tell it from its base
+        label = re.sub(r"( \(defaults\))?( again)*$", "", label)
+    name, _, listed = label.partition(" (")
     lists_parameters = listed in ("", "defaults)") or ("=" in listed and listed.endswith(")"))
     if name not in (row.name, row.class_name) or not lists_parameters:
         return row.protocol  # it ends in a size or in "again"

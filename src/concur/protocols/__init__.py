@@ -197,9 +197,38 @@ def as_protocol(given: "Protocol | type[Protocol] | str") -> Protocol:
     return kind().set_params(**values)
 
 
+def names_protocols(protocols: Mapping[Any, Any]) -> bool:
+    """Return whether a dict gives names to the protocols in its values.
+
+    Any other dict, such as one with a colour for each protocol, lists the protocols in its keys.
+    """
+    return any(_is_named_by(key, value) for key, value in protocols.items())
+
+
+def _is_named_by(key: object, value: object) -> bool:
+    """Return whether `key` is no protocol, or another one than `value`."""
+    own = _resolved(key)
+    if own is None:
+        return True
+    if isinstance(value, str) and "=" not in value:  # it may be a title, such as "zookeeper"
+        return False
+    return _resolved(value) not in (None, own)
+
+
+def _resolved(given: Any) -> tuple[Protocol, dict[str, str]] | None:
+    """Return a protocol and the unparsed settings after its name; None for anything else."""
+    settings: dict[str, str] = {}
+    try:
+        if isinstance(given, str):
+            given, settings = split_settings(given)
+        return as_protocol(given), settings
+    except BadInput:
+        return None
+
+
 def refuse_dict(protocols: object) -> None:
-    """Raise BadInput for a dict where a list of protocols belongs; its values would be lost."""
-    if isinstance(protocols, Mapping):
+    """Raise BadInput for a dict that `names_protocols`, because its values would be lost."""
+    if isinstance(protocols, Mapping) and names_protocols(protocols):
         raise BadInput(
             "protocols: a dict, expected a list, such as list(protocols.values()); only compare "
             "takes names for its protocols"

@@ -296,11 +296,7 @@ def parametrize_with_checks(
     """
     import pytest
 
-    if isinstance(protocols, Mapping):
-        values = protocols.values()
-        # Any other dict, such as `unreachable`, is an iterable of the protocols in its keys.
-        if any(isinstance(value, str | Protocol | type) for value in values):
-            refuse_dict(protocols)
+    refuse_dict(protocols)
     places = _places(transcripts)
     pairs = []
     for given in protocols:
