@@ -35,7 +35,7 @@ help:
 	@echo "make lint         ruff and mypy"
 	@echo "make fix          format, and repair what ruff can"
 	@echo "make stubs        generate the signatures of the blocking API from the asyncio classes"
-	@echo "make bench        measure: speed, and the simulator against theory"
+	@echo "make bench        measure and write the speed tables of docs/benchmarks.md; needs an idle machine"
 	@echo "make bench-released  speed as ratios to a release: RELEASE=commit, by default the latest"
 	@echo "make soak         a large store with watchers and leases on a busy host, beside etcd"
 	@echo "make campaign     a swarm of short runs with faults, for each protocol"
@@ -122,16 +122,9 @@ stubs: env-dev
 	$(BIN)/ruff check -q --select I --fix src/concur/embedded/blocking.pyi
 	$(BIN)/ruff format -q src/concur/embedded/blocking.pyi
 
-# The benchmarks run one at a time, so that they do not slow each other down. If one fails, the
-# others still run.
-BENCHMARK_FILES = $(shell grep -l '^if __name__' benchmarks/*.py benchmarks/*/*.py benchmarks/*/*/__main__.py | grep -v -e soak -e released -e verdicts)
-BENCHMARKS = $(subst /,.,$(basename $(BENCHMARK_FILES:/__main__.py=)))
+# Only some tables: make bench TABLES="cluster honu"
 bench: env-dev
-	@failed=; \
-	for module in $(BENCHMARKS); do \
-	  echo "== $$module"; $(BIN)/python -m $$module || failed="$$failed $$module"; \
-	done; \
-	if [ -n "$$failed" ]; then echo "error: failed:$$failed" >&2; exit 1; fi
+	$(BIN)/python -m benchmarks.manual $(TABLES)
 
 bench-released: env-dev
 	$(BIN)/python -m benchmarks.released $(if $(RELEASE),--release $(RELEASE))

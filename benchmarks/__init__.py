@@ -1,1 +1,1 @@
-"""Benchmarks. Run one with `python -m benchmarks.GROUP.NAME`, or all with `make bench`."""
+"""Benchmarks. Run one with `python -m benchmarks.GROUP.NAME`. `make bench` runs the main ones."""

@@ -15,7 +15,9 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Collection, Iterator
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
+from multiprocessing import get_context
 from pathlib import Path
 from statistics import median, median_high
 from typing import Any, TypeVar
@@ -84,6 +86,12 @@ def _main_module() -> str:
 def rerun(*args: object) -> None:
     """Run the current benchmark with `args` in a new process, which has its own peak memory."""
     subprocess.run([sys.executable, "-m", _main_module(), *map(str, args)], check=True)
+
+
+def isolated(work: Callable[..., T], *arguments: object) -> T:
+    """Call `work` in a new process, which has its own peak memory, and return its result."""
+    with ProcessPoolExecutor(1, get_context("spawn")) as pool:
+        return pool.submit(work, *arguments).result()
 
 
 def compare_checkouts(other: Path, rounds: int, *args: object) -> None:

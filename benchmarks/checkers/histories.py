@@ -15,17 +15,16 @@ The table `stream` times `check_stream` on events that were created in advance.
 """
 
 import heapq
-import multiprocessing
 import os
 import tempfile
 from collections.abc import Callable
-from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from itertools import count
 from time import perf_counter
 from typing import Any, NamedTuple
 
-from benchmarks.common import Parser, Table, calibration_s, peak_bytes, timed
+from benchmarks.checkers.cost import Cost
+from benchmarks.common import Parser, Table, calibration_s, isolated, peak_bytes, timed
 from concur._internal.rng import Stream
 from concur.histories import History, check, model, read_jsonl
 from concur.histories.stream import check_stream
@@ -345,8 +344,8 @@ TABLES: dict[str, list[Row]] = {
 }
 
 
-def check_row(row: Row) -> None:
-    """Generate and check the row's histories in this process, and print the result."""
+def check_row(row: Row) -> Cost:
+    """Generate and check the row's histories in this process, and print a row."""
     specification: Any = {"register": Register(), "kv": KeyValue()}.get(row.machine)
     specification = specification or model(row.machine)
     histories = [
@@ -366,12 +365,15 @@ def check_row(row: Row) -> None:
         verdicts = [check_stream(list(one.events()), specification) for one in histories]
     else:
         verdicts = [check(history, specification) for history in histories]
-    peak = peak_bytes() >> 20
+    peak = peak_bytes()
     answers = "/".join(sorted({str(verdict.valid) for verdict in verdicts}))
     algorithms = ", ".join(sorted({verdict.algorithm for verdict in verdicts}))
     case = row.name + (", corrupted" if row.corrupt else ""), row.operations, row.clients
     seconds = sum(verdict.seconds for verdict in verdicts)
-    TABLE.row(*case, answers, seconds, calibration_s(), before, peak, algorithms, row.porcupine)
+    TABLE.row(
+        *case, answers, seconds, calibration_s(), before, peak >> 20, algorithms, row.porcupine
+    )
+    return Cost(answers, seconds, peak)
 
 
 def files(operations: int) -> None:
@@ -403,7 +405,6 @@ def main() -> None:
     args = parser.parse_args()
     divisor = 10 if args.quick else 1
     print(f"seed {SEED}; the calibration loop is five million additions")
-    spawn = multiprocessing.get_context("spawn")
     for name in args.tables or names:
         if name == "files":
             print()
@@ -414,8 +415,7 @@ def main() -> None:
         for row in TABLES[name]:
             if divisor > 1:
                 row = row._replace(operations=max(40, row.operations // divisor), porcupine="")
-            with ProcessPoolExecutor(1, spawn) as pool:
-                pool.submit(check_row, row).result()
+            isolated(check_row, row)
 
 
 if __name__ == "__main__":

@@ -17,18 +17,25 @@ Each row runs in its own process. The columns are:
 
 import heapq
 import json
-import multiprocessing
 import resource
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable
-from concurrent.futures import ProcessPoolExecutor
 from itertools import accumulate, count
 from random import Random
 from typing import Any
 
-from benchmarks.common import Parser, Table, peak_bytes, print_calibration, timed, used_cpu_s
+from benchmarks.checkers.cost import Cost
+from benchmarks.common import (
+    Parser,
+    Table,
+    isolated,
+    peak_bytes,
+    print_calibration,
+    timed,
+    used_cpu_s,
+)
 from concur.histories import History, check_transactions, write_history
 
 Steps = list[tuple[str, Any]]  # kind, key
@@ -183,32 +190,35 @@ def add_write_skew(history: History) -> None:
         history.complete(history.invoke(client, "txn", None, steps, 0), "ok", steps, 0)
 
 
-def measure_shape(name: str, transactions: int, skewed: bool) -> tuple[object, ...]:
+def show(title: str, level: str, transactions: int, cost: Cost, algorithm: str) -> None:
+    megabytes = cost.peak_bytes >> 20
+    TABLE.row(title, level, transactions, cost.answer, cost.seconds, megabytes, algorithm)
+
+
+def measure_shape(name: str, transactions: int, skewed: bool) -> Cost:
+    """Generate and check a history in this process, and print a row."""
     history = generate(SHAPES[name](Random(1)), transactions, with_times=False)
     if skewed:
         add_write_skew(history)
     verdict, seconds = timed(lambda: check_transactions(history, "", "serializable", 120))
-    title, megabytes = name + ", write skew" * skewed, peak_bytes() >> 20
-    valid = str(verdict.valid)
-    return title, "serializable", len(history), valid, seconds, megabytes, verdict.algorithm
+    cost = Cost(str(verdict.valid), seconds, peak_bytes())
+    show(name + ", write skew" * skewed, "serializable", len(history), cost, verdict.algorithm)
+    return cost
 
 
 def write_lists(path: str, transactions: int) -> None:
     write_history(generate(list_append(Random(1)), transactions, with_times=True), path)
 
 
-def measure_command(path: str, level: str) -> tuple[object, ...]:
+def measure_command(path: str, level: str) -> Cost:
+    """Run `concur check` as the only child of this process, and print a row."""
     options = ["--model", "list-append", "--consistency", level, "--json"]
     command = [sys.executable, "-m", "concur.cli", "check", path, *options]
     report = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout)
-    used = used_cpu_s(resource.RUSAGE_CHILDREN), peak_bytes(resource.RUSAGE_CHILDREN) >> 20
-    title, valid = "list-append, from EDN", str(report["valid"])
-    return title, level, report["operations"], valid, *used, report["algorithm"]
-
-
-def isolated(work: Callable[..., Any], *arguments: object) -> Any:
-    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-        return pool.submit(work, *arguments).result()
+    children = resource.RUSAGE_CHILDREN
+    cost = Cost(str(report["valid"]), used_cpu_s(children), peak_bytes(children))
+    show("list-append, from EDN", level, report["operations"], cost, report["algorithm"])
+    return cost
 
 
 def main() -> None:
@@ -221,13 +231,13 @@ def main() -> None:
     TABLE.heading()
     for name in SHAPES if "cobra" in tables else ():
         for skewed in (False, True):
-            TABLE.row(*isolated(measure_shape, name, int(10_000 * arguments.scale), skewed))
+            isolated(measure_shape, name, int(10_000 * arguments.scale), skewed)
     if "list-append" in tables:
         with tempfile.TemporaryDirectory() as folder:
             path = f"{folder}/history.edn"
             isolated(write_lists, path, int(100_000 * arguments.scale))
             for level in ("serializable", "strict-serializable"):
-                TABLE.row(*isolated(measure_command, path, level))
+                isolated(measure_command, path, level)
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ including the interpreter. `calib` is the time of the calibration loop, right af
 
 from typing import NamedTuple
 
+from benchmarks.checkers.cost import Cost
 from benchmarks.checkers.models import COMMIT_7, COMMIT_8, PAXOS_2, PAXOS_3, Case
 from benchmarks.common import Parser, Table, calibration_s, peak_bytes, rerun, timed
 from concur.verify import explore
@@ -38,14 +39,17 @@ ROWS = {
 }
 
 
-def run(name: str) -> None:
+def run(name: str) -> Cost:
+    """Explore a model in this process, and print a row."""
     case, target, symmetry, strategy = ROWS[name]
     found, cpu = timed(lambda: explore(case.make(), strategy, symmetry=symmetry))
-    peak = peak_bytes() / 1e6
+    cost = Cost(found.verdict, cpu, peak_bytes())
+    peak = cost.peak_bytes / 1e6
     counts = found.unique_states, found.transitions
     assert (*counts, found.verdict) == (case.unique, case.transitions, "holds"), found
     rate = found.unique_states / cpu
     TABLE.row(name, case.title, *counts, cpu, found.seconds, rate, peak, calibration_s(), target)
+    return cost
 
 
 def main() -> None:

@@ -38,7 +38,7 @@ SETTLE_S = 2.0
 """Time for the followers to catch up, before their memory is read."""
 
 
-def main() -> int:
+def parse(words: list[str] | None = None) -> argparse.Namespace:
     parser = cluster_parser(__doc__, PROTOCOLS)
     parser.number("--rounds", 5, "measured rounds", minimum=1)
     parser.number("--seconds", 2.5, "length of one measurement", minimum=0.1)
@@ -53,9 +53,14 @@ def main() -> int:
     parser.flag("--stall", "report the longest stall of a Concur node that lists those keys")
     parser.number("--keys", 100_000, "keys for --memory and --stall", minimum=1)
     parser.flag("--quick", "only show that it works: one short round, and few keys")
-    args = parser.parse_args()
+    args = parser.parse_args(words)
     if args.quick:
         args.rounds, args.seconds, args.warmup, args.keys = 1, 0.4, 0.1, min(args.keys, 3000)
+    return args
+
+
+def main() -> int:
+    args = parse()
     return run_benchmark(lambda: run(args), args.dir)
 
 
@@ -124,7 +129,10 @@ def loads(args: argparse.Namespace, load: EtcdLoad) -> dict[str, Callable[[Syste
     return found
 
 
-def compare(args: argparse.Namespace, load: EtcdLoad, systems: list[System]) -> None:
+def run_rounds(
+    args: argparse.Namespace, load: EtcdLoad, systems: list[System]
+) -> dict[tuple[str, str], list[Result]]:
+    """Return the results of each round, by load and system."""
     measures = loads(args, load)
     results: dict[tuple[str, str], list[Result]] = defaultdict(list)
     table = Table(
@@ -145,10 +153,15 @@ def compare(args: argparse.Namespace, load: EtcdLoad, systems: list[System]) -> 
                     cpu = " ".join(f"{each:.2f}" for each in used)
                     figures = rate(result), result.p50_ms, result.p99_ms
                     table.row(name, system.name, *figures, cpu, host_calibration(args.dir))
+    return dict(results)
+
+
+def compare(args: argparse.Namespace, load: EtcdLoad, systems: list[System]) -> None:
+    results = run_rounds(args, load, systems)
     print(f"\nMedians of {args.rounds} rounds:")
     table = Table("load:<36 | measure:<8 | system:<12 | Concur:10,.2f | etcd:10,.2f | ratio:<1")
     table.heading()
-    for name in measures:
+    for name in loads(args, load):
         by = {"per s": rate} if name.startswith("puts") else {}
         for unit, figure in (by | {"p50 ms": lambda result: result.p50_ms}).items():
             theirs = list(map(figure, results[name, Etcd.name]))

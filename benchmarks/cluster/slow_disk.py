@@ -13,6 +13,7 @@ round. The delays need a C compiler and Linux 5.19. The default run takes about 
 import argparse
 import asyncio
 import random
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -26,7 +27,7 @@ from statistics import median
 
 from benchmarks.cluster.harness.concur_system import ConcurSystem
 from benchmarks.cluster.harness.peers import Etcd
-from benchmarks.cluster.harness.processes import ClusterError, cpu_s
+from benchmarks.cluster.harness.processes import ClusterError, NotInstalled, cpu_s
 from benchmarks.cluster.harness.system import System
 from benchmarks.cluster.harness.systems import cluster_parser, run_benchmark
 from benchmarks.cluster.harness.workload import Gets, KeyTable, PutEachKey, Puts, Workload
@@ -40,18 +41,23 @@ READ_PAUSE_S_MAX = 0.02
 Figures = AsyncIterator[tuple[str, float]]
 
 
-def main() -> int:
+def parse(words: list[str] | None = None) -> argparse.Namespace:
     parser = cluster_parser(__doc__, ("raft", "multi-paxos"))
     parser.add_argument("--older", type=Path, help="a checkout to compare with")
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
     parser.number("--rounds", 5, "measured rounds", minimum=1)
     parser.number("--seconds", 1.5, "length of one measurement", minimum=0.1)
     parser.flag("--quick", "only show that it works: one short round")
-    args = parser.parse_args()
+    args = parser.parse_args(words)
     if args.older and not (args.older / "src/concur").is_dir():
         parser.error(f"--older {args.older}: expected a checkout of Concur")
     if args.quick:
         args.rounds, args.seconds = 1, 0.5
+    return args
+
+
+def main() -> int:
+    args = parse()
     return run_benchmark(lambda: run(args), args.dir)
 
 
@@ -59,16 +65,22 @@ async def run(args: argparse.Namespace) -> int:
     table = Table("measure:<44 | system:<26 | median:10,.2f | min:10,.2f | max:10,.2f")
     table.heading()
     for part in args.parts:
-        results: dict[tuple[str, str], list[float]] = defaultdict(list)
-        with ExitStack() as stack:
-            systems = await start(args, part, stack)
-            for number in range(1 if part == "hang" else args.rounds):
-                for system in systems[::-1] if number % 2 else systems:
-                    async for name, figure in PARTS[part](system, args.seconds):
-                        results[name, system.name].append(figure)
+        results = await measure(args, part)
         for names, figures in sorted(results.items()):
             table.row(*names, median(figures), min(figures), max(figures))
     return 0
+
+
+async def measure(args: argparse.Namespace, part: str) -> dict[tuple[str, str], list[float]]:
+    """Return the figures of each round of one part, by measure and system."""
+    results: dict[tuple[str, str], list[float]] = defaultdict(list)
+    with ExitStack() as stack:
+        systems = await start(args, part, stack)
+        for number in range(1 if part == "hang" else args.rounds):
+            for system in systems[::-1] if number % 2 else systems:
+                async for name, figure in PARTS[part](system, args.seconds):
+                    results[name, system.name].append(figure)
+    return dict(results)
 
 
 async def start(args: argparse.Namespace, part: str, stack: ExitStack) -> list[System]:
@@ -76,6 +88,8 @@ async def start(args: argparse.Namespace, part: str, stack: ExitStack) -> list[S
     folder = Path(stack.enter_context(tempfile.TemporaryDirectory("", "cluster-", args.dir)))
     program, is_delayed = folder.resolve() / "slow_sync", part not in ("fast", "kill")
     if is_delayed:
+        if shutil.which("cc") is None:
+            raise NotInstalled("cc not found; install Debian's gcc")
         source = Path(__file__).parent / "harness/slow_sync.c"
         subprocess.run(["cc", "-O2", "-pthread", "-o", program, source], check=True)
 

@@ -7,8 +7,8 @@ measured. They alternate within each repetition, so that machine noise affects t
 The load is a closed loop with one outstanding request per connection and no pipelining. Values are
 128 bytes, over 10,000 keys. Every reply is checked, and all keys are read back after each run of
 puts. PySyncObj's load runs inside its leader's process. Before the measurements, each system runs
-each workload for `--preheat` seconds, because ZooKeeper's JVM initially spends up to half of its
-time compiling.
+each workload for 2 s. ZooKeeper runs it for `--preheat` seconds, because its JVM initially spends
+up to half of its time compiling.
 
 Each value is the median of the repetitions. A row also shows the CPU use of the load generator and
 of the idle systems, in cores; a calibration (milliseconds for an fdatasync, and for a million
@@ -24,6 +24,7 @@ from pathlib import Path
 
 import msgspec
 
+from benchmarks.cluster.harness.peers import ZooKeeper
 from benchmarks.cluster.harness.placement import PLACEMENTS
 from benchmarks.cluster.harness.point import Point, Setting, measure
 from benchmarks.cluster.harness.processes import ClusterError
@@ -40,8 +41,10 @@ from benchmarks.cluster.harness.tables import TABLE, show, show_layers, show_rat
 from benchmarks.cluster.harness.workload import SWEEP_CLIENTS, WORKLOADS, Run
 from concur.errors import ConcurError
 
+PREHEAT_S_WITHOUT_JVM = 2.0
 
-def main() -> int:
+
+def parse(words: list[str] | None = None) -> argparse.Namespace:
     parser = cluster_parser(__doc__, SYSTEMS)
     placements = "; ".join(f"{name}: {what}" for name, what in PLACEMENTS.items())
     parser.add_argument("--connections", default="1,64,256", help="default: %(default)s")
@@ -49,12 +52,12 @@ def main() -> int:
     parser.add_argument("--placement", default="free,leader", help=placements)
     parser.number("--seconds", 4.0, "measured seconds per row")
     parser.number("--warmup", 1.0, "unmeasured seconds before each row")
-    parser.number("--preheat", 40.0, "unmeasured seconds, once per system and workload")
+    parser.number("--preheat", 40.0, "ZooKeeper's unmeasured seconds, once per workload")
     parser.number("--repeat", 3, "repetitions")
     parser.flag("--spread", "connect to all nodes, not only to the leader")
     parser.add_argument("--json", type=Path, help="write all measurements to this file")
     parser.flag("--quick", "run one short repetition with 64 connections")
-    args = parser.parse_args()
+    args = parser.parse_args(words)
     if args.quick:
         args.repeat, args.seconds, args.connections, args.placement = 1, 1.0, "64", "free"
         args.preheat = 0.0
@@ -64,6 +67,11 @@ def main() -> int:
         for name in getattr(args, what).split(","):
             if name not in known:
                 parser.error(f"--{what} {name}: expected any of {', '.join(known)}")
+    return args
+
+
+def main() -> int:
+    args = parse()
     points: list[Point] = []
     status = run_benchmark(lambda: run(args, points), args.dir)
     show(points)
@@ -86,9 +94,12 @@ async def run(args: argparse.Namespace, points: list[Point]) -> int:
     with running(args.systems or [*CONCUR_SYSTEMS, *PEERS], args.dir) as systems:
         if args.preheat > 0:
             for system, workload in product(systems, args.workloads.split(",")):
-                print(f"{system.name}: {args.preheat:g} s of {workload}, unmeasured", flush=True)
+                seconds = args.preheat
+                if not isinstance(system, ZooKeeper):
+                    seconds = min(seconds, PREHEAT_S_WITHOUT_JVM)
+                print(f"{system.name}: {seconds:g} s of {workload}, unmeasured", flush=True)
                 try:
-                    await system.load(Run(workload, SWEEP_CLIENTS, 0.0, args.preheat, args.spread))
+                    await system.load(Run(workload, SWEEP_CLIENTS, 0.0, seconds, args.spread))
                 except (ConcurError, ClusterError) as why:
                     status = failed(system, why)
         TABLE.heading()

@@ -133,13 +133,18 @@ def measure(arm: str, seconds: float) -> tuple[float, float]:
     return result
 
 
+def run_rounds(rounds: int, seconds: float) -> list[dict[str, tuple[float, float]]]:
+    """Return what `measure` finds for each arm, in each round."""
+    return [{arm: measure(arm, seconds) for arm in ARMS} for _ in range(rounds)]
+
+
 def main() -> None:
     parser = Parser(__doc__)
     parser.number("--rounds", 5, "rounds", 1)
     parser.number("--seconds", 2.0, "seconds for each measurement", 0.1)
     args = parser.parse_args()
     print(host_calibration(Path(tempfile.gettempdir())))
-    rounds = [{arm: measure(arm, args.seconds) for arm in ARMS} for _ in range(args.rounds)]
+    rounds = run_rounds(args.rounds, args.seconds)
     table = Table(
         "arm:<22 | writes/s:10,.0f | concur / arm:13.2f | one write ms:13.2f | concur / arm:13.2f"
     )

@@ -16,11 +16,13 @@ import tempfile
 import time
 from contextlib import ExitStack, chdir, closing
 from pathlib import Path
+from statistics import median
 
 import psutil
 
+from benchmarks.cluster.harness.processes import family_total, own_cpu_s
 from benchmarks.common import Parser, Table, host_calibration
-from benchmarks.honu.mirror import Roles, start, usage, wait_s
+from benchmarks.honu.mirror import Roles, start, wait_s
 
 FILL = """
 CREATE TABLE t AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?)
@@ -55,10 +57,7 @@ def start_litestream(stack: ExitStack) -> psutil.Process:
 
 
 def cpu_s(roles: Roles) -> dict[str, float]:
-    used = {}
-    for role, process in roles.items():
-        used[role], _, _ = usage(process)
-    return used
+    return {role: family_total([process.pid], own_cpu_s) for role, process in roles.items()}
 
 
 def is_quiet(roles: Roles) -> bool:
@@ -83,7 +82,8 @@ def wait_for_copy(app: sqlite3.Connection) -> None:
         wait_s(lambda: copy.execute(query).fetchall() == app.execute(query).fetchall())
 
 
-def measure(stack: ExitStack, megabytes: int, seconds: int) -> None:
+def start_and_warm_up(stack: ExitStack, megabytes: int) -> tuple[list[sqlite3.Connection], Roles]:
+    """Return the databases, with the mirror's first, and the processes that copy them."""
     app = create(stack, "app.db", megabytes)
     apps = [app]
     roles = start_mirror(stack)
@@ -99,24 +99,35 @@ def measure(stack: ExitStack, megabytes: int, seconds: int) -> None:
         wait_for_copy(app)
     add_rows(apps, WARM_UP_S)
     wait_for_copy(app)
-    before = cpu_s(roles)
-    add_rows(apps, seconds)
-    after = cpu_s(roles)
-    wait_for_copy(app)
-    table = Table("process:<12 | CPU ms a second:16.1f")
-    table.heading()
-    for role in roles:
-        table.row(role, (after[role] - before[role]) / seconds * 1e3)
+    return apps, roles
+
+
+def measure(megabytes: int, rounds: int, seconds: int) -> dict[str, list[float]]:
+    """Return each process's CPU milliseconds a second, in each round."""
+    with tempfile.TemporaryDirectory() as folder, chdir(folder), ExitStack() as stack:
+        apps, roles = start_and_warm_up(stack, megabytes)
+        found: dict[str, list[float]] = {role: [] for role in roles}
+        for _ in range(rounds):
+            before = cpu_s(roles)
+            add_rows(apps, seconds)
+            for role, used_s in cpu_s(roles).items():
+                found[role].append((used_s - before[role]) / seconds * 1e3)
+        wait_for_copy(apps[0])
+    return found
 
 
 def main() -> None:
     parser = Parser(__doc__)
     parser.number("--megabytes", 20, "the size of the database", minimum=1)
-    parser.number("--seconds", 30, "how long to measure", minimum=1)
+    parser.number("--rounds", 5, "rounds", minimum=1)
+    parser.number("--seconds", 30, "the length of a round", minimum=1)
     args = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, chdir(folder), ExitStack() as stack:
-        print(f"{host_calibration(Path(folder))}, load {os.getloadavg()[0]:.1f}")
-        measure(stack, args.megabytes, args.seconds)
+    print(f"{host_calibration(Path(tempfile.gettempdir()))}, load {os.getloadavg()[0]:.1f}")
+    found = measure(args.megabytes, args.rounds, args.seconds)
+    table = Table("CPU ms a second:<16 | median:8.1f | min:8.1f | max:8.1f")
+    table.heading()
+    for role, used in found.items():
+        table.row(role, median(used), min(used), max(used))
 
 
 if __name__ == "__main__":

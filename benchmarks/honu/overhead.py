@@ -21,6 +21,7 @@ Targets on sqlite: the mean put takes at most 1.3 times the bare engine's alone,
 replicating. Its p99 is at most three times the bare engine's.
 """
 
+import math
 import random
 import sqlite3
 import tempfile
@@ -49,6 +50,8 @@ IDLE_S = 0.1
 MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
 
 Data = dict[str, bytes]
+Round = dict[str, list[int]]
+"""The nanoseconds of each call in one round, by arm."""
 
 
 @dataclass
@@ -207,11 +210,11 @@ def wait_until_idle() -> None:
 
 
 def run_round(
-    arms: dict[str, Arm], operation: str, keys: Sequence[str], rng: random.Random
-) -> dict[str, list[int]]:
-    took: dict[str, list[int]] = {name: [] for name in arms}
+    arms: dict[str, Arm], operation: str, keys: Sequence[str], rng: random.Random, scale: float
+) -> Round:
+    took: Round = {name: [] for name in arms}
     for _ in range(SLICES[operation]):
-        chosen = rng.choices(keys, k=PER_SLICE[operation])
+        chosen = rng.choices(keys, k=math.ceil(PER_SLICE[operation] * scale))
         calls: list[tuple[Any, ...]] = [(key,) for key in chosen]
         if operation == "put":
             calls = [(key, rng.randbytes(VALUE_BYTES)) for key in chosen]
@@ -229,32 +232,38 @@ def p99(times: Sequence[float]) -> float:
     return quantiles(times, n=100)[-1]
 
 
-def measure(engine: str, durable: bool, groups: int, rounds: int, table: Table) -> None:
+def measure(
+    engine: str, names: Sequence[str], durable: bool, groups: int, rounds: int, scale: float = 1.0
+) -> dict[str, list[Round]]:
+    """Return the rounds of each operation on the named arms. `scale` shortens the slices."""
     rng = random.Random(1)
     keys = [f"users/{group:04}/{n:04}" for group in range(groups) for n in range(GROUP_KEYS)]
     data = {key: rng.randbytes(VALUE_BYTES) for key in keys}
     with ExitStack() as stack:
         arms = {}
-        for name, open_arm in ARMS.items():
-            if open_arm is replicating and not durable:
-                continue
+        for name in names:
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=".")))
-            arms[name] = stack.enter_context(open_arm(folder, engine, durable, data))
+            arms[name] = stack.enter_context(ARMS[name](folder, engine, durable, data))
         wait_until_idle()
+        found = {}
         for operation in SLICES:
-            results = [run_round(arms, operation, keys, rng) for _ in range(rounds)]
-            for name in arms:
-                means, tails = (
-                    [figure(took[name]) / figure(took["bare"]) for took in results]
-                    for figure in (fmean, p99)
-                )
-                us = [ns / 1e3 for took in results for ns in took[name]]
-                times = fmean(us), median(us), p99(us), max(us) / 1e3
-                spread = f"{min(means):.2f}-{max(means):.2f}"
-                table.row(engine, operation, name, *times, median(means), spread, median(tails))
+            found[operation] = [run_round(arms, operation, keys, rng, scale) for _ in range(rounds)]
         contents = [[value for _, value in arm.iter(arm.key("users/"))] for arm in arms.values()]
         if len(contents[0]) != len(keys) or any(other != contents[0] for other in contents):
             raise SystemExit(f"error: the arms on {engine} ended with different values")
+    return found
+
+
+def show(table: Table, engine: str, operation: str, results: list[Round]) -> None:
+    for name in results[0]:
+        means, tails = (
+            [figure(took[name]) / figure(took["bare"]) for took in results]
+            for figure in (fmean, p99)
+        )
+        us = [ns / 1e3 for took in results for ns in took[name]]
+        times = fmean(us), median(us), p99(us), max(us) / 1e3
+        spread = f"{min(means):.2f}-{max(means):.2f}"
+        table.row(engine, operation, name, *times, median(means), spread, median(tails))
 
 
 def main() -> None:
@@ -270,8 +279,13 @@ def main() -> None:
         "mean ratio:10.2f | range:>9 | p99 ratio:9.2f"
     )
     table.heading()
+    names = list(ARMS)
+    if args.no_sync:
+        names.remove("replicating")
     for engine in args.engines or BUILT_IN:
-        measure(engine, not args.no_sync, args.thousands, args.rounds, table)
+        found = measure(engine, names, not args.no_sync, args.thousands, args.rounds)
+        for operation, results in found.items():
+            show(table, engine, operation, results)
     print(f"calibration: {host_calibration(Path())}")
 
 

@@ -31,6 +31,25 @@ def deliveries_per_second(seconds: float) -> tuple[float, int, int]:
     return run.world_.deliveries / took, run.world_.deliveries, len(run.history_)
 
 
+def run_rounds(rounds: int, seconds: float) -> dict[str, list[float]]:
+    """Return the deliveries per CPU-second in each round, for each build."""
+    rates: dict[str, list[float]] = {"compiled": [], "pure": []} if IN_USE else {"pure": []}
+    for _ in range(rounds):
+        for how, found in rates.items():
+            with (
+                patch.dict(os.environ, CONCUR_PURE=str(int(how == "pure"))),
+                get_context("spawn").Pool(1) as fresh,
+            ):
+                loop_s = fresh.apply(calibration_s, (time.process_time,))
+                rate, deliveries, operations = fresh.apply(deliveries_per_second, (seconds,))
+            found.append(rate)
+            print(
+                f"{how:9}{rate:8,.0f} deliveries/s ({deliveries:,} deliveries, {operations:,} "
+                f"operations); calibration: five million additions in {loop_s:.3f} s"
+            )
+    return rates
+
+
 def campaign_s(seeds: int, jobs: int) -> float:
     begin = time.perf_counter()
     result = campaign(MultiPaxos(), range(seeds), jobs=jobs, faults="all")
@@ -45,20 +64,7 @@ def main() -> None:
     parser.number("--repeat", 5, "rounds", minimum=1)
     args = parser.parse_args()
     print(f"Python {platform.python_version()}, {sys.executable}")
-    rates: dict[str, list[float]] = {"compiled": [], "pure": []} if IN_USE else {"pure": []}
-    for _ in range(args.repeat):
-        for how, found in rates.items():
-            with (
-                patch.dict(os.environ, CONCUR_PURE=str(int(how == "pure"))),
-                get_context("spawn").Pool(1) as fresh,
-            ):
-                loop_s = fresh.apply(calibration_s, (time.process_time,))
-                rate, deliveries, operations = fresh.apply(deliveries_per_second, (args.seconds,))
-            found.append(rate)
-            print(
-                f"{how:9}{rate:8,.0f} deliveries/s ({deliveries:,} deliveries, {operations:,} "
-                f"operations); calibration: five million additions in {loop_s:.3f} s"
-            )
+    rates = run_rounds(args.repeat, args.seconds)
     for how, found in rates.items():
         print(f"{how}: median {median(found):,.0f}, from {min(found):,.0f} to {max(found):,.0f}")
     if not args.seeds:

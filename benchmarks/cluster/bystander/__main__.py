@@ -3,8 +3,15 @@
     python -m benchmarks.cluster.bystander
     python -m benchmarks.cluster.bystander watches campaigns --scale 0.1
 
-It prints a Markdown table for each gateway. docs/benchmarks.md describes the method. A whole run
-takes a few minutes, and needs etcd, redis-server and an idle machine.
+Each load runs once at the leader of three durable Raft nodes with default parameters, and then on
+three etcd members, or on one Redis server that syncs each write. Another process writes, reads and
+renews a lease of 5 s, each with pauses of 50 ms. On the Redis port, it renews with SET and PX.
+
+All figures are seconds. The waits are the bystander's longest. `CPU` is the leader's during the
+load, and `longest pass` is the CPU time of the longest iteration of its event loop. A load is
+unfinished if it fails, or has not taken effect after 45 s.
+
+A whole run takes a few minutes, and needs etcd, redis-server and an idle machine.
 """
 
 import sys

@@ -1,5 +1,6 @@
 """Start, pin and stop server processes, and read their resource use from /proc."""
 
+import ctypes
 import os
 import subprocess
 import time
@@ -69,6 +70,14 @@ def cpu_s(pid: int) -> float:
     """Return the CPU seconds of a process: all threads, and exited children (snapshot writers)."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return sum(map(int, fields[11:15])) / TICKS
+
+
+def own_cpu_s(pid: int) -> float:
+    """Return the CPU seconds of a process without its children, not rounded to clock ticks."""
+    clock = ctypes.c_int()
+    if error := ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise OSError(error, os.strerror(error))
+    return time.clock_gettime(clock.value)
 
 
 def memory_mb(pid: int) -> tuple[float, float]:

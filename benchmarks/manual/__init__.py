@@ -1,0 +1,1 @@
+"""Measure the main tables of docs/benchmarks.md, and write them into the manual."""

@@ -1,0 +1,143 @@
+"""The tables of real clusters."""
+
+import tempfile
+import time
+from pathlib import Path
+
+from benchmarks.cluster import command_mix, etcd_api, slow_disk, speed
+from benchmarks.cluster.harness.etcd_load import EtcdLoad
+from benchmarks.cluster.harness.point import Point, Setting
+from benchmarks.cluster.harness.processes import ClusterError, own_cpu_s
+from benchmarks.manual import peers
+from benchmarks.manual.markdown import comparison, headline
+from benchmarks.manual.pages import Blocks
+from concur._internal.event_loop import run_loop
+
+RAFT = "Concur, Raft"
+
+
+def puts_and_reads(quick: bool) -> Blocks:
+    titles = {
+        "raft": RAFT,
+        "zookeeper": peers.zookeeper(),
+        "etcd": peers.etcd(),
+        "redis": f"one {peers.redis()}",
+    }
+    size = "--repeat 5 --seconds 1 --warmup 0.3 --preheat 20"
+    if quick:
+        size = "--repeat 1 --seconds 0.3 --warmup 0.1 --preheat 0.1"
+    args = speed.parse([*titles, "--placement", "free", *size.split()])
+    points: list[Point] = []
+    if run_loop(lambda: speed.run(args, points)):
+        raise ClusterError("a system failed under load")
+    if {point.system for point in points} != set(titles):
+        raise ClusterError("a system did not start")
+
+    def row(figure: str, workload: str, connections: int) -> list[list[float]]:
+        setting = Setting(workload, connections, "free")
+        same = [point for point in points if point.setting == setting]
+        return [[getattr(p, figure) for p in same if p.system == name] for name in titles]
+
+    lone_put = row("p50_ms", "puts", 1)
+    measures = {
+        "puts/s, 64 connections": row("throughput", "puts", 64),
+        "puts/s, 256 connections": row("throughput", "puts", 256),
+        "reads/s, 1 connection": row("throughput", "reads", 1),
+        "reads/s, 64 connections": row("throughput", "reads", 64),
+        "p50 of a put, 1 connection, ms": lone_put,
+        "p50 of a put, 64 connections, ms": row("p50_ms", "puts", 64),
+        "p99 of a put, 64 connections, ms": row("p99_ms", "puts", 64),
+    }
+    raft, *_, redis = lone_put
+    return {
+        "cluster": comparison(list(titles.values()), measures),
+        "redis-lone": headline(raft, redis),
+    }
+
+
+def redis_mix(quick: bool) -> Blocks:
+    titles = [RAFT, f"one {peers.redis()}"]
+    size = "--repeat 1 --requests 1000" if quick else "--repeat 5 --requests 50000"
+    rates = command_mix.measure(command_mix.parse(size.split()))
+    single = rates[1, "raft"], rates[1, "redis"]
+    pipelined = rates[16, "raft"], rates[16, "redis"]
+    measures = {"commands/s, one at a time": single, "commands/s, pipelines of 16": pipelined}
+    return {
+        "redis-mix": comparison(titles, measures),
+        "redis-single": headline(*single),
+        "redis-pipelined": headline(*pipelined),
+    }
+
+
+def etcd_client(quick: bool) -> Blocks:
+    titles = [RAFT, peers.etcd()]
+    size = "--quick" if quick else "--rounds 5 --seconds 1.5 --warmup 0.3"
+    args = etcd_api.parse(size.split())
+    with tempfile.TemporaryDirectory() as folder:
+        load = EtcdLoad(Path(folder))
+        with etcd_api.clusters(args) as systems:
+            results = etcd_api.run_rounds(args, load, systems)
+
+    def rates(load: str) -> list[list[float]]:
+        return [[etcd_api.rate(each) for each in results[load, one.name]] for one in systems]
+
+    def p50s(load: str) -> list[list[float]]:
+        return [[each.p50_ms for each in results[load, one.name]] for one in systems]
+
+    many_puts = rates("puts, 64 on 16 conn. to the leader")
+    lone_put = p50s("puts, 1 on 1 conn. to the leader")
+    measures = {
+        "puts/s, 64 clients": many_puts,
+        "puts/s, 256 clients": rates("puts, 256 on 16 conn. to the leader"),
+        "p50 of a put, one client, ms": lone_put,
+        "p50 until 100 watchers on the leader have a put, ms": p50s(
+            "put to 100 watchers on the leader"
+        ),
+        "the same, with watchers on all nodes": p50s("put to 100 watchers on all nodes"),
+    }
+    return {
+        "etcd-api": comparison(titles, measures),
+        "etcd-puts": headline(*many_puts),
+        "etcd-lone": headline(*lone_put),
+    }
+
+
+def slow_disk_and_failover(quick: bool) -> Blocks:
+    titles = [RAFT, peers.etcd()]
+    size = "--quick" if quick else "--rounds 5 --seconds 1"
+    args = slow_disk.parse(size.split())
+    results = run_loop(lambda: slow_disk.measure(args, "slow"))
+    results |= run_loop(lambda: slow_disk.measure(args, "kill"))
+
+    def row(measure: str) -> list[list[float]]:
+        return [results[measure, "raft"], results[measure, "etcd"]]
+
+    outage = "kill -9: outage, ms"
+    measures = {
+        "puts/s, syncs of 1 ms": row("1 ms: puts per s"),
+        "puts/s, syncs of 10 ms": row("10 ms: puts per s"),
+        "p50 of a linearizable read, syncs of 10 ms, ms": row("10 ms: median read, ms"),
+        "outage after `kill -9` of the leader, ms": [
+            results[outage, "raft-quorum"],
+            results[outage, "etcd"],
+        ],
+    }
+    return {"slow-disk": comparison(titles, measures)}
+
+
+def idle(quick: bool) -> Blocks:
+    titles = [RAFT, peers.etcd()]
+    rounds, seconds = (1, 0.5) if quick else (5, 3.0)
+    with etcd_api.clusters(etcd_api.parse([])) as systems:
+
+        def used_ms() -> list[float]:
+            return [sum(map(own_cpu_s, system.pids)) * 1e3 for system in systems]
+
+        time.sleep(seconds)  # for the work of starting to end
+        costs: list[list[float]] = [[] for _ in systems]
+        for _ in range(rounds):
+            before = used_ms()
+            time.sleep(seconds)
+            for cost, was, now in zip(costs, before, used_ms(), strict=True):
+                cost.append((now - was) / seconds)
+    return {"idle": comparison(titles, {"CPU ms a second, three nodes together": costs})}
