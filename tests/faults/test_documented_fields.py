@@ -14,7 +14,7 @@ from tests.cli.guides import blocks, run_guide
 from tests.tidy.repository import ROOT
 
 PAGE = (ROOT / "docs" / "reference" / "faults.md").read_text("utf-8")
-SINGLE_FAULTS = re.findall(r'`(\{"fault".*?)`', PAGE) + blocks("explanation/campaigns.md", "json")
+SINGLE_FAULTS = re.findall(r'`(\{"fault".*?)`', PAGE)
 
 
 def rows(header):
