@@ -170,7 +170,7 @@ def test_a_missing_driver_names_the_command_that_installs_it(monkeypatch):
     monkeypatch.setattr("shutil.which", lambda program, path: program)
     monkeypatch.delitem(sys.modules, "concur.blackbox.servers.drivers.mongodb", raising=False)
     monkeypatch.setitem(sys.modules, "pymongo", None)
-    with pytest.raises(BadInput, match=r"pymongo.*; run .*pip install"):
+    with pytest.raises(BadInput, match=r"pymongo.*databases extra.*pip install"):
         Servers("mongodb")
 
 

@@ -147,6 +147,16 @@ def test_an_install_command_names_the_requirements_of_the_extra(extra, parts) ->
     }
 
 
+def test_a_failed_import_names_the_extra_and_keeps_an_unusual_reason(monkeypatch) -> None:
+    monkeypatch.setattr(extras, "install_extra", lambda extra: "COMMAND")
+    assert extras.failed_extra(ModuleNotFoundError(name="redis"), "migrate") == (
+        "the Python package redis, of the migrate extra, is not installed; run: COMMAND"
+    )
+    assert extras.failed_extra(ImportError("no libpq"), "databases") == (
+        "cannot import the databases extra: no libpq; run: COMMAND"
+    )
+
+
 def test_an_install_command_needs_neither_pip_nor_metadata(monkeypatch) -> None:
     monkeypatch.setattr(extras, "find_spec", lambda name: None)
     monkeypatch.setattr("shutil.which", lambda name: "/bin/uv")

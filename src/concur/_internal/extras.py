@@ -1,4 +1,4 @@
-"""The commands that error messages suggest for installing an optional dependency."""
+"""Say that an optional dependency is missing, and how to install it."""
 
 import re
 import shutil
@@ -8,6 +8,22 @@ from concur._internal.launcher import interpreter
 from concur._internal.text import shell_command
 
 PROJECT = "concur-consensus"
+
+
+def missing_extra(package: str, extra: str, *, alone: bool = False) -> str:
+    """Return the message for a `package` of an `extra` that is not installed.
+
+    With `alone`, it suggests installing that package without the rest of the extra.
+    """
+    command = install(package) if alone else install_extra(extra)
+    return f"the Python package {package}, of the {extra} extra, is not installed; run: {command}"
+
+
+def failed_extra(error: ImportError, extra: str) -> str:
+    """Return the message for a package of an `extra` that is either absent or broken."""
+    if isinstance(error, ModuleNotFoundError) and error.name:
+        return missing_extra(error.name, extra)
+    return f"cannot import the {extra} extra: {error}; run: {install_extra(extra)}"
 
 
 def install_extra(extra: str) -> str:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from importlib.util import find_spec
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import missing_extra
 from concur._internal.parallel import unwinding
 from concur.backends.jobs import either_jobs
 from concur.backends.pool import Workers
@@ -105,5 +105,6 @@ def check_workers(backend: str, jobs: int | None, address: str | None) -> None:
         raise BadInput(f"jobs: {jobs!r}, expected a whole number from 1 to {JOBS_MAX}, or -1")
     if backend == "local" and address is not None:
         raise BadInput(f"address {address!r}: the local backend has none, expected dask or ray")
-    if not all(map(find_spec, _PACKAGES.get(backend, ()))):
-        raise BadInput(f"backend {backend}: not installed; run: {install_extra(backend)}")
+    for package in _PACKAGES.get(backend, ()):
+        if not find_spec(package):
+            raise BadInput(f"backend {backend}: {missing_extra(package, backend)}")

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 import concur
-from concur._internal.extras import install_extra
+from concur._internal.extras import missing_extra
 from concur._internal.output import write_whole
 from concur.calibration.points import FITTED_LOADS, Match, Point
 from concur.core.base import Protocol
@@ -197,9 +197,7 @@ def local_protocol(named: Named, replicas: int) -> Protocol:
 def _check_environment() -> None:
     for module in REQUIRED:
         if find_spec(module) is None:
-            raise BadInput(
-                f"calibrate: {module} is not installed; run: {install_extra('calibrate')}"
-            )
+            raise BadInput(f"calibrate: {missing_extra(module, 'calibrate')}")
     try:
         asyncio.get_running_loop()
     except RuntimeError:

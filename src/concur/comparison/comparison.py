@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol, Unpack
 import msgspec
 
 import concur
-from concur._internal.extras import install
+from concur._internal.extras import missing_extra
 from concur._internal.paths import FilePath, path_text
 from concur._internal.plural import counted
 from concur.comparison.conditions import workload_label
@@ -330,4 +330,4 @@ def data_frames(name: str) -> Any:
     try:
         return importlib.import_module(name)
     except ImportError:
-        raise BadInput(f"to_{name}: {name} is not installed; run: {install(name)}") from None
+        raise BadInput(f"to_{name}: {missing_extra(name, 'tables', alone=True)}") from None

@@ -15,7 +15,7 @@ from html import escape
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from concur._internal.drawing.palette import GRID, INK, MUTED, PAPER, VARIABLES
-from concur._internal.extras import install_extra
+from concur._internal.extras import missing_extra
 from concur.errors import BadInput
 
 if TYPE_CHECKING:
@@ -69,7 +69,7 @@ class Chart(NamedTuple):
 def require_matplotlib() -> None:
     """Raise BadInput with the install command if matplotlib is missing."""
     if importlib.util.find_spec("matplotlib") is None:
-        raise BadInput(f"charts: matplotlib is not installed; run: {install_extra('plots')}")
+        raise BadInput(f"charts: {missing_extra('matplotlib', 'plots')}")
 
 
 @contextmanager

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import missing_extra
 from concur.core.base import Protocol, import_name
 from concur.embedded.cluster import AsyncConnectedNode, AsyncEmbeddedNode
 from concur.embedded.machine import Embedded
@@ -143,8 +143,10 @@ def embed(
         raise BadInput(f"name={name!r}, expected one of the nodes: {', '.join(map(str, nodes))}")
     if tls is not None and (not isinstance(tls, tuple | list) or len(tls) != 3):
         raise BadInput(f"tls={tls!r}, expected the paths (certificate, key, authority)")
-    if admin and not (find_spec("h11") and find_spec("prometheus_client")):
-        raise BadInput(f"admin= needs the serve extra; run: {install_extra('serve')}")
+    if admin:
+        for package in ("h11", "prometheus_client"):
+            if not find_spec(package):
+                raise BadInput(f"admin: {missing_extra(package, 'serve')}")
     files = [os.path.abspath(path) if path else "" for path in tls] if tls else ["", "", ""]
     chosen = _with_defaults(protocol)
     fields = {

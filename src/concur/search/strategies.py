@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import missing_extra
 from concur._internal.rng import Stream
 from concur.comparison.phases import LATENCIES
 from concur.errors import BadInput
@@ -230,5 +230,5 @@ def strategy_named(name: str, goal: Objective, faults: bool) -> Callable[[Screen
     if name not in STRATEGIES:
         raise BadInput(f"strategy {name!r}: unknown, expected one of {', '.join(STRATEGIES)}, auto")
     if name == "optuna" and importlib.util.find_spec("optuna") is None:
-        raise BadInput(f"strategy optuna: optuna is not installed; run: {install_extra('optuna')}")
+        raise BadInput(f"strategy optuna: {missing_extra('optuna', 'optuna')}")
     return STRATEGIES[name]

@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import missing_extra
 from concur._internal.rng import Stream
 from concur.core.base import Parameter, Protocol, accepts_replicas
 from concur.errors import BadInput
@@ -35,7 +35,7 @@ try:
     from hypothesis.strategies import SearchStrategy
 except ImportError:  # pragma: no cover - the tests have it
     raise ImportError(
-        f"concur.testing.strategies needs Hypothesis; run: {install_extra('testing')}"
+        f"concur.testing.strategies: {missing_extra('hypothesis', 'testing')}"
     ) from None
 
 FAULTS_MAX = 6

@@ -97,7 +97,8 @@ def test_what_cannot_be_served_is_refused_in_one_line(tmp_path, monkeypatch):
         assert address in text
         assert "in use" in text
     monkeypatch.setattr(preflight, "find_spec", lambda name: None if name == "ngh2" else name)
-    assert "listen.etcd: ngh2, of the etcd extra, is" in refusal(start, one_node(tmp_path / "d"))
+    text = refusal(start, one_node(tmp_path / "d"))
+    assert "listen.etcd: the Python package ngh2, of the etcd extra, is" in text
     text = refusal(concur.embed, directory=tmp_path / "e", etcd="127.0.0.1:0")
     assert "is not installed; run: " in text
     text = refusal(concur.embed, directory=tmp_path / "f", etcd="http://127.0.0.1:2379")

@@ -6,7 +6,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import failed_extra
 from concur._internal.user_files import import_file
 from concur.blackbox.servers.drivers.redis import Redis
 from concur.blackbox.servers.methods import CAS, METHODS
@@ -51,8 +51,9 @@ def _load(client: str, here: Path) -> Any:
         is_file = module.endswith(".py")
         return getattr(import_file(str(here / module)) if is_file else import_module(module), name)
     except Exception as error:
-        advice = "" if module else f"; run {install_extra('migrate')}"
-        raise BadInput(f"client {client}: {type(error).__name__}: {error}{advice}") from None
+        if not module and isinstance(error, ImportError):
+            raise BadInput(f"client {client}: {failed_extra(error, 'migrate')}") from None
+        raise BadInput(f"client {client}: {type(error).__name__}: {error}") from None
 
 
 def _built_in(name: str) -> type:

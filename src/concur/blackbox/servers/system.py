@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import failed_extra
 from concur._internal.inputs import read_toml
 from concur.blackbox.options import Options, options_from
 from concur.blackbox.reproduction import flags
@@ -113,8 +113,9 @@ class Servers:
         try:
             return client_class(client, self._here, self._file.client_options, self._workload)
         except BadInput as error:
-            if str(client).startswith(DRIVERS) and isinstance(error.__context__, ImportError):
-                raise BadInput(f"{error}; run {install_extra('databases')}") from None
+            cause = error.__context__
+            if str(client).startswith(DRIVERS) and isinstance(cause, ImportError):
+                raise BadInput(f"client {client}: {failed_extra(cause, 'databases')}") from None
             raise
 
 

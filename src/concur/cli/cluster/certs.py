@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import missing_extra
 from concur.cli.declarations import argument, option, switch
 from concur.cli.options import JSON
 from concur.cli.terminal import print_json, show, warn
@@ -49,7 +49,7 @@ def certs(
     try:
         from concur.net.authority import AUTHORITY_DAYS, Authority
     except ImportError:
-        raise BadInput(f"certs needs cryptography; run: {install_extra('certs')}") from None
+        raise BadInput(missing_extra("cryptography", "certs")) from None
     directory = expand(directory or (config or Path()).parent / "certs")
     devices = device or []
     hosts = host or []

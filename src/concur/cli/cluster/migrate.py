@@ -4,7 +4,7 @@ import os
 import re
 from itertools import islice
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import failed_extra
 from concur._internal.plural import counted
 from concur._internal.text import shell_command
 from concur.cli.declarations import argument, option, switch
@@ -105,7 +105,7 @@ def _run(source: Url, target: Url | str, reset: bool, json: bool) -> int:
         with ticking(f"{source} to {target}") as progress:
             _copy(source, target, reset, report, progress)
     except ModuleNotFoundError as error:
-        raise BadInput(f"{error.name} is not installed; run: {install_extra('migrate')}") from None
+        raise BadInput(failed_extra(error, "migrate")) from None
     except Failed as error:
         if not report.marked:
             raise BadInput(str(error)) from None

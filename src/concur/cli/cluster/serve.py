@@ -4,7 +4,7 @@ from pathlib import Path
 
 import typer
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import failed_extra
 from concur._internal.loggers import log_as_json
 from concur.cli.declarations import OUTPUT, option, switch
 from concur.cli.options import NODE
@@ -102,7 +102,5 @@ def serve(
             accept_rollback=accept_rollback,
         )  # fmt: skip
     except ImportError as error:
-        raise BadInput(
-            f"{error.name}, of the serve extra, is not installed; run: {install_extra('serve')}"
-        ) from None
+        raise BadInput(failed_extra(error, "serve")) from None
     raise typer.Exit(status)

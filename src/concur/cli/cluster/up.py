@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import typer
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import failed_extra
 from concur._internal.hooks import hook
 from concur._internal.parameters import as_settings
 from concur.cli import plan_option
@@ -191,9 +191,7 @@ def up(
         from concur.serve.ops import admin  # noqa: F401 - the nodes need its dependencies
         from concur.system import paths
     except ImportError as error:
-        raise BadInput(
-            f"{error.name}, of the serve extra, is not installed; run: {install_extra('serve')}"
-        ) from None
+        raise BadInput(failed_extra(error, "serve")) from None
 
     folder = (
         Path(tempfile.mkdtemp(prefix="concur-")) if directory is None else paths.expand(directory)

@@ -15,7 +15,7 @@ an edge that would put one wholly before the other. `place[node]` is a node's in
 
 from typing import Any
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import missing_extra
 from concur._internal.graphs import shortest_path
 from concur.histories.budget import Budget, Undecided
 from concur.histories.transactions.anomaly import Violation
@@ -174,7 +174,7 @@ class Search:
             try:
                 from pysat.solvers import Minisat22
             except ImportError:
-                raise Undecided(f"{NO_SOLVER}; run: {install_extra('transactions')}") from None
+                raise Undecided(f"{NO_SOLVER}; {missing_extra('pysat', 'transactions')}") from None
             self.solver = Minisat22(bootstrap_with=self.clauses)
         constrained = [
             literal

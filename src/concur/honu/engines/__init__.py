@@ -2,7 +2,7 @@
 
 import importlib
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import failed_extra
 from concur.errors import BadInput
 from concur.honu.engines.base import Engine, Snapshot
 
@@ -36,7 +36,5 @@ def engine_class(engine: str | type[Engine]) -> type[Engine]:
     except ImportError as error:
         if engine == "sqlite":
             raise BadInput("engine sqlite: this Python was built without sqlite3") from error
-        raise BadInput(
-            f"engine {engine}: {error.name} is not installed; run: {install_extra(engine)}"
-        ) from None
+        raise BadInput(f"engine {engine}: {failed_extra(error, engine)}") from None
     return found

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import missing_extra
 from concur._internal.inputs import decode_text, read_bytes
 from concur.errors import BadInput
 
@@ -137,9 +137,7 @@ def _samples(text: str, where: str) -> Iterator[tuple[str, "Sample"]]:
     try:
         from prometheus_client.parser import text_string_to_metric_families
     except ImportError:
-        raise BadInput(
-            f"--from-metrics needs prometheus-client; install it with {install_extra('serve')}"
-        ) from None
+        raise BadInput(f"--from-metrics: {missing_extra('prometheus_client', 'serve')}") from None
     for number, line in enumerate(_COLOUR.sub("", text).splitlines(), 1):
         if wanted := _WANTED.match(line):
             place = f"{where}, line {number}"

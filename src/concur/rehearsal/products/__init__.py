@@ -1,6 +1,6 @@
 """Run the real product behind a profile on loopback, and send it a workload's commands."""
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import failed_extra
 from concur.errors import BadInput
 from concur.parts.profile import Profile
 from concur.protocols.etcd import Etcd
@@ -19,10 +19,8 @@ def product_of(profile: Profile, workload: Workload) -> type[Product]:
     if isinstance(profile, Etcd):
         try:
             from concur.rehearsal.products.etcd import RealEtcd
-        except ImportError:
-            raise BadInput(
-                f"rehearsing etcd needs a gRPC client: {install_extra('etcd')}"
-            ) from None
+        except ImportError as error:
+            raise BadInput(f"rehearsing etcd: {failed_extra(error, 'etcd')}") from None
         kind = RealEtcd
     elif not isinstance(profile, ZooKeeper):
         raise BadInput(f"{profile.label}: cannot be rehearsed, expected etcd or zookeeper")

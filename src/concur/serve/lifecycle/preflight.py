@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import missing_extra
 from concur.core.base import Protocol, Role
 from concur.core.node import Config
 from concur.errors import BadInput
@@ -78,10 +78,7 @@ def check_etcd(protocol: Protocol, machine: Machine[Any, Any], where: str) -> "K
     check_etcd_protocol(protocol, where)
     needed = "ngh2", "google.protobuf", "h11"
     if missing := [name for name in needed if not _installed(name)]:
-        raise BadInput(
-            f"{where}: {missing[0]}, of the etcd extra, is not installed; run: "
-            f"{install_extra('etcd')}"
-        )
+        raise BadInput(f"{where}: {missing_extra(missing[0], 'etcd')}")
     return machine
 
 

@@ -25,7 +25,7 @@ from typing import Any
 
 from msgspec import msgpack
 
-from concur._internal.extras import install_extra
+from concur._internal.extras import missing_extra
 from concur._internal.launcher import python_command
 from concur.serve.redis.limits import Limits
 from concur.serve.redis.transactions import Script
@@ -300,7 +300,7 @@ class Interpreter:
             return self._child
         self.stop()
         if find_spec("lupa") is None:
-            raise ScriptAborted(f"scripts need lupa; on the server, run: {install_extra('serve')}")
+            raise ScriptAborted(f"on the server, {missing_extra('lupa', 'serve')}")
         try:
             self._child = (env.start_lua or Child)(self._limits)
         except OSError as exc:
