@@ -136,24 +136,30 @@ def test_too_many_sites_are_counted_first():
 @pytest.mark.parametrize(
     ("layout", "voters"),
     [
-        ("a=2 b=2 --witness a", "aabb"),
-        ("a=3 b=2 --witness a", "aaabb"),
+        ("a=2 b=2 --witness a", "aaabb"),
+        ("a=2 b=2 --witness a --replicas 5", "aaabb"),
         ("a=2 b=2 --witness c", "aabbc"),
-        ("a=2,b,c --witness c", "aabc"),
+        ("a=2,b --witness b", "aabb"),
+        ("a=2 b=2 c=1 --witness c", "aabbc"),
+        ("a=2,b=2,c --witness c", "aabbc"),
+        ("a=2 b=2 c=1 --witness c --replicas 6", "aabbcc"),
+        ("a=1 b=1 c=2 --witness c", "abccc"),
         ("a,a,b,b --witness a", "aabb"),
         ("a=2 b=2 --witness a --replicas 4", "aabb"),
     ],
 )
-def test_a_witness_in_a_listed_site_is_one_of_its_servers(layout, voters):
+def test_beside_counts_a_witness_is_one_more_voter_unless_it_is_the_counted_tie_breaker(
+    layout, voters
+):
     found = answered(f"raft {layout}")
     assert "".join(sorted(found["replica_regions"])) == voters
     assert concur_json(*shlex.split(found["command"])[1:]) == found
 
 
-@pytest.mark.filterwarnings("ignore:a witness in")
-def test_estimate_counts_a_witness_as_compare_does():
+@pytest.mark.filterwarnings("ignore:each witness")
+def test_only_estimate_adds_the_witness_to_the_counts():
     layout = {"replica_regions": {"virginia": 2, "tokyo": 2}, "witness": "Virginia"}
-    assert len(estimate("raft", network="wan-3", **layout).replica_regions) == 4
+    assert len(estimate("raft", network="wan-3", **layout).replica_regions) == 5
     assert setting(network="wan-3", **layout).replicas == 4
 
 
@@ -169,9 +175,17 @@ def test_a_verdict_that_writes_continue_names_its_sites(line, names):
     assert answered(line)["verdict"].endswith(f"any one site {names}")
 
 
-@pytest.mark.parametrize("sites", ["a=2,b=2,c=1", "a=2,b=2,c"])
-def test_a_witness_in_a_listed_site_gets_a_note(sites):
+@pytest.mark.parametrize(
+    ("sites", "note", "other_total"),
+    [
+        ("a=2,c=2", "makes 5; if the counts include it, give --replicas 4", 4),
+        ("a=2,b=2,c=1", "makes 5 voters; if the witness is one more, give --replicas 6", 6),
+        ("a=2,b=2,c", "makes 5 voters; if the witness is one more, give --replicas 6", 6),
+    ],
+)
+def test_a_witness_in_a_counted_site_gets_a_note_with_the_other_reading(sites, note, other_total):
     line = ("estimate", "raft", sites, "--witness", "c")
-    assert "makes 5 voters; if it is one more, add it" in concur(*line).stderr
-    assert concur(*line, "--replicas", "5").stderr == ""
-    assert len(concur_json(*line, "--replicas", "5")["replica_regions"]) == 5
+    assert note in concur(*line).stderr
+    other = (*line, "--replicas", str(other_total))
+    assert concur(*other).stderr == ""
+    assert len(concur_json(*other)["replica_regions"]) == other_total

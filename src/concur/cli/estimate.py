@@ -34,7 +34,8 @@ class Question(Options):
     witness: list[str] | None = PLACEMENT.option(
         "The site of each voter without data: MongoDB's arbiters, Galera's garbd, or all of "
         "Patroni's DCS members, Kafka's controllers or Redis's Sentinels. For a protocol, a "
-        "witness in a listed site is one of its servers, and elsewhere one more.",
+        "witness is one more voter beside counts, except in a third site that counts only its "
+        "witnesses. In a plain list, it is one of the servers.",
         "A,B,...",
         flag="--witness --arbiter --arbiters",
     )
@@ -115,7 +116,7 @@ def estimate(
         found = answer(
             product,
             as_listed=True,
-            replica_regions=_places(servers),
+            replica_regions=_voters(product, servers, witnesses, question.replicas),
             witness=_places(witnesses),
             read_replicas=_places(readers),
             leader=question.leader,
@@ -164,6 +165,22 @@ def _places(text: str) -> str | None:
     if _is_mixed(text):
         return ",".join(each_server(text, REPLICAS_MAX))
     return text or None
+
+
+def _voters(spec: str, servers: str, witnesses: str, replicas: int | None) -> str | None:
+    """Return the `replica_regions`. Once counts become a plain list, it includes the witnesses."""
+    from concur.comparison.candidates import candidate
+    from concur.comparison.region_lists import each_server
+    from concur.comparison.setting import REPLICAS_MAX
+    from concur.products import is_product
+    from concur.search.witness_counts import all_voters
+
+    if is_product(spec) or not _is_mixed(servers):
+        return _places(servers)
+    counted = each_server(servers, REPLICAS_MAX)
+    total = candidate(spec).replicas or replicas
+    voters = all_voters(counted, each_server(witnesses, REPLICAS_MAX), total, "--replicas ")
+    return ",".join(voters or counted)
 
 
 @contextmanager

@@ -6,17 +6,19 @@ rest on its arbitrary delays.
 """
 
 import os
+from collections import Counter
 from collections.abc import Mapping
 
 from concur._internal.structs import replace
 from concur._internal.text import shell_command
 from concur.comparison.candidates import Candidate
 from concur.comparison.keywords import NetworkInput, ServerKeywords, SituationKeywords
-from concur.comparison.region_lists import names_of
-from concur.comparison.setting import WORKLOAD, load_and_machine
-from concur.comparison.situation import Situation, inputs
+from concur.comparison.region_lists import by_count, names_of
+from concur.comparison.setting import REPLICAS_MAX, WORKLOAD, load_and_machine
+from concur.comparison.situation import Layout, Situation, inputs
 from concur.errors import BadInput
 from concur.search.estimates import Estimate, LossEstimate
+from concur.search.witness_counts import all_voters
 from concur.simulate import networks
 from concur.simulate.network_files.checks import REGIONS_MAX
 from concur.simulate.networks import Network
@@ -80,6 +82,24 @@ def unmeasured_network(keywords: EstimateArguments) -> Network | None:
     within_site_ns = from_first_site[0]
     delays = ((within_site_ns,) * len(sites),) * len(sites)
     return Network(name="the layout", regions=sites, one_way_ns=delays)
+
+
+def counts_with_witnesses(
+    layout: Layout, replicas: int | None, option: str
+) -> dict[str, int] | None:
+    """Return counts by site that include the witnesses, as a `Setting` expects. Raises BadInput.
+
+    Return None without counts or witnesses, or if `replicas`, which the user sets with `option`,
+    states another total.
+    """
+    if not (layout.is_exact and layout.witness):
+        return None
+    servers = by_count("replicas", layout.replica_regions, REPLICAS_MAX)
+    witnesses = by_count("witnesses", layout.witness, REPLICAS_MAX)
+    voters = all_voters(servers, witnesses, replicas, option)
+    if voters is None:
+        return None
+    return dict.fromkeys(names_of(layout.replica_regions), 0) | Counter(voters)
 
 
 def serves_usual_load(one: Candidate | None) -> bool:

@@ -46,6 +46,7 @@ from concur.search.estimate_inputs import (
     STEADY_LOAD,
     EstimateArguments,
     command,
+    counts_with_witnesses,
     serves_usual_load,
     unmeasured_network,
     without_latency,
@@ -57,7 +58,7 @@ from concur.search.routes import median_route
 from concur.search.shape import Cluster, after, losses, shape_of
 from concur.search.site_losses import domain_kind, failure_domains, with_latency, write_range_ms
 from concur.search.survival import all_tiers, excess, survived, survives
-from concur.search.typed_sites import note_counted_witnesses, note_reading
+from concur.search.typed_sites import note_reading
 from concur.simulate.costs import Costs
 from concur.simulate.networks import Network, note_unplaced
 from concur.workloads import Workload
@@ -108,7 +109,8 @@ def estimate(
         The deployment. As for `compare`, which places the servers in the same way. For a
         product, or without a network, the servers are exactly those listed. A product's `witness`
         lists its further voters without data, such as arbiters, controllers or Sentinels.
-        A protocol's witness in a site of `replica_regions` is one of the servers listed there.
+        Unlike in `compare`, a protocol's witness is one more voter beside counts by site, except in
+        a third site that counts only its witnesses.
     network, workload, machine, clients, client_regions, gateway, costs, disk_sync_ms, prices
         Each replaces that field of the `Situation`.
     cpu_budget, faults
@@ -184,13 +186,15 @@ def answer(
     lacks_load = not unmeasured and situation.workload is None and serves_usual_load(one)
     if as_listed and lacks_load:
         defaults["workload"] = STEADY_LOAD
+    placed = keywords | defaults
+    if one:
+        option = "--replicas " if as_listed else "replicas="
+        if counts := counts_with_witnesses(layout, one.replicas or layout.replicas, option):
+            placed["replica_regions"] = counts
     if unmeasured and not as_listed and isinstance(layout.replica_regions, str):
         note_reading(layout.replica_regions)
-    estimator = Estimator(**keywords | defaults)
+    estimator = Estimator(**placed)
     given = estimator.given
-    if one and (layout.is_exact or as_listed) and not (one.replicas or layout.replicas):
-        voters = len(given.replica_regions + given.witnesses)
-        note_counted_witnesses(sites, names_of(layout.witness), voters)
     # These become the result's `command`. The command has other defaults than this function, so it
     # must spell out ours to give the same answer.
     repeated = keywords.copy()

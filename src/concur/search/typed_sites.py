@@ -53,19 +53,6 @@ def note_reading(text: str) -> None:
     warn_softly(InputWarning(f"read {names} as {reading}; for {purpose}, write {meant}"))
 
 
-def note_counted_witnesses(sites: Sequence[str], witnesses: Sequence[str], voters: int) -> None:
-    """Warn if a witness is in one of the `sites`, where the user may have meant one more voter."""
-    witness_sites = set(map(str.lower, witnesses))
-    shared = [site for site in sites if site.lower() in witness_sites]
-    if not shared:
-        return
-    message = (
-        f"a witness in {listed(shared)} is one of the servers listed there, which makes "
-        f"{counted(voters, 'voter')}; if it is one more, add it to that site's count"
-    )
-    warn_softly(InputWarning(message))
-
-
 def _entries(text: str) -> list[str]:
     return [" ".join(entry.split()) for entry in text.split(",") if entry.strip()]
 
