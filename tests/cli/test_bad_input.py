@@ -154,3 +154,12 @@ def test_a_node_is_insecure_only_with_the_option(
     for words in ((), ("--insecure",)):
         concur("serve", "--config", str(tmp_path / "r1.toml"), *words)
     assert insecure == [False, True]
+
+
+@pytest.mark.parametrize("words", ["simulate {}:Mine", "simulate raft --machine {}:Mine"])
+def test_only_a_module_that_is_not_found_gets_the_search_path(words, tmp_path, monkeypatch):
+    (tmp_path / "lacks_a_dependency.py").write_text("import no_such_dependency")
+    monkeypatch.syspath_prepend("")
+    advice = "modules are looked for in the current directory"
+    assert advice in refused(*words.format("no_such_package.mine").split())
+    assert advice not in refused(*words.format("lacks_a_dependency").split())

@@ -59,7 +59,8 @@ def test_the_readme_embeds_a_node_that_keeps_its_write(tmp_path):
 
 def test_the_readme_shows_what_honu_prints(tmp_path):
     block = block_with("honu.open(")
-    assert block.endswith(f"  # {run(block, tmp_path)}")
+    for _ in range(2):  # the second run finds the versions of the first
+        assert block.endswith(f"  # {run(block, tmp_path)}")
 
 
 def test_the_tour_runs(tmp_path, monkeypatch):

@@ -84,6 +84,23 @@ def import_file(name: str, path: str | None = None) -> ModuleType:
     return module
 
 
+def search_advice(module: str, error: BaseException) -> str:
+    """Return a clause on where modules are looked for, if `module` itself was not found.
+
+    Return "" for any other `error`, such as a failed import inside the module.
+    """
+    if not isinstance(error, ModuleNotFoundError):
+        return ""
+    if not f"{module}.".startswith(f"{error.name}."):
+        return ""
+    if "" not in sys.path:  # the command line adds it, but a script does not
+        return "; modules are looked for in the folders of sys.path"
+    return (
+        "; modules are looked for in the current directory, on PYTHONPATH and among the "
+        "installed packages"
+    )
+
+
 def pickle_by_path(kind: type, name: str, attribute: str) -> None:
     """Make instances of a class from the file `name` picklable for worker processes."""
     path = sys.modules[name].__file__

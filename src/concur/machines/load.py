@@ -4,6 +4,7 @@ import importlib
 from operator import attrgetter
 from typing import Any
 
+from concur._internal.user_files import search_advice
 from concur.errors import BadInput
 from concur.machines.base import Machine
 
@@ -35,7 +36,8 @@ def _import(path: str) -> Any:
     try:
         found: Any = importlib.import_module(module)
     except ImportError as error:
-        raise BadInput(f"machine {path!r}: cannot import {module}: {error}") from None
+        advice = search_advice(module, error)
+        raise BadInput(f"machine {path!r}: cannot import {module}: {error}{advice}") from None
     try:
         return attrgetter(attribute)(found)
     except AttributeError:

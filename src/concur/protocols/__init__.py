@@ -17,7 +17,7 @@ from functools import cache
 from importlib.metadata import entry_points
 from typing import TYPE_CHECKING, Any, TypeGuard
 
-from concur._internal.user_files import import_file, pickle_by_path
+from concur._internal.user_files import import_file, pickle_by_path, search_advice
 from concur.core.base import Protocol, parse_parameter
 from concur.errors import BadInput, InputWarning
 from concur.parts.profile import Profile
@@ -260,7 +260,7 @@ def _load(path: str, where: str) -> type[Protocol]:
     try:
         found: object = import_file(module) if is_file else importlib.import_module(module)
     except (Exception, SystemExit) as error:  # importing a user's module may raise anything
-        reason = " ".join(str(error).split())
+        reason = " ".join(str(error).split()) + search_advice(module, error)
         raise BadInput(
             f"{where}: cannot import {module}: {type(error).__name__}: {reason}"
         ) from None

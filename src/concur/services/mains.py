@@ -7,6 +7,7 @@ import sys
 from functools import partial
 from typing import Any
 
+from concur._internal.user_files import search_advice
 from concur.errors import BadInput, function_name
 
 __tracebackhide__ = True
@@ -53,7 +54,8 @@ def load_target(host: str, target: str) -> Any:
     try:
         importlib.import_module(module)
     except ModuleNotFoundError as error:
-        raise BadInput(f"host {host!r}: cannot import {module}: {error}") from error
+        advice = search_advice(module, error)
+        raise BadInput(f"host {host!r}: cannot import {module}: {error}{advice}") from error
     try:
         main = pkgutil.resolve_name(target)
     except AttributeError:

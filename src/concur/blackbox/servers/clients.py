@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from concur._internal.extras import failed_extra
-from concur._internal.user_files import import_file
+from concur._internal.user_files import import_file, search_advice
 from concur.blackbox.servers.drivers.redis import Redis
 from concur.blackbox.servers.methods import CAS, METHODS
 from concur.blackbox.workloads import workload_named
@@ -53,7 +53,8 @@ def _load(client: str, here: Path) -> Any:
     except Exception as error:
         if not module and isinstance(error, ImportError):
             raise BadInput(f"client {client}: {failed_extra(error, 'migrate')}") from None
-        raise BadInput(f"client {client}: {type(error).__name__}: {error}") from None
+        advice = search_advice(module, error)
+        raise BadInput(f"client {client}: {type(error).__name__}: {error}{advice}") from None
 
 
 def _built_in(name: str) -> type:

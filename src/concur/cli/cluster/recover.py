@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from concur._internal.advice import problem_of
 from concur._internal.text import shell_command
+from concur._internal.user_files import search_advice
 from concur.cli.cluster.backup import facts_of, up_command
 from concur.cli.declarations import argument, option, switch
 from concur.cli.options import JSON, NODE
@@ -204,7 +205,8 @@ def _import_object(text: str) -> tuple[str, Any]:
     try:
         return name, pkgutil.resolve_name(path)
     except Exception as error:  # the user's module may raise anything
-        raise BadInput(f"--object {text}: cannot import it: {error}") from None
+        advice = search_advice(path.partition(":")[0], error)
+        raise BadInput(f"--object {text}: cannot import it: {error}{advice}") from None
 
 
 def _refuse_if_unsure(plan: "Recovery", doubts: list[str]) -> None:
