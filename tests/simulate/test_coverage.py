@@ -135,7 +135,7 @@ def test_required_situations_fail_the_command():
     done = concur("simulate", "raft", "--seeds", "0:2", "--seconds", "0.1", "--require-situations")
     assert done.exit_code == 1
     assert "NOT COVERED: snapshot_of_prefix" in done.stdout
-    assert "commands that never succeeded: kv.Scan" in done.stdout
+    assert "never sent or never successful: kv.Scan" in done.stdout
 
 
 def test_the_conclusion_counts_failed_operations():
@@ -143,7 +143,7 @@ def test_the_conclusion_counts_failed_operations():
     words = f"simulate u2pc --network wan-3 --workload {load} --seconds 1".split()
     ok, failed = (concur_json(*words)["coverage"][f"operations: {k}"] for k in ("ok", "fail"))
     text = " ".join(concur(*words).stdout.split())
-    assert f"held. Of {ok + failed} operations, {ok} succeeded, {failed} failed." in text
+    assert f"held. Of {ok + failed} operations, {ok} succeeded, {failed} had no effect (" in text
 
 
 def test_counting_handlers_hides_no_violation():

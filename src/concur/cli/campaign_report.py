@@ -20,7 +20,7 @@ COVERAGE_NOTES = {
 """Notes printed below the coverage table, for rows whose names are not self-explanatory."""
 OUTCOMES = {
     "ok": "succeeded",
-    "fail": "failed",
+    "fail": "had no effect (such as a compare-and-set that found another value, or a rejection)",
     "info": "had an unknown outcome",
     "rejected by the client's queue": "could not be sent",
 }

@@ -16,7 +16,7 @@ from concur.workloads.commands import served_commands
 
 GROUPS = {
     "handlers": "handlers that never ran",
-    "commands": "commands that never succeeded",
+    "commands": "kinds of command never sent or never successful",
     "faults": "tolerated faults that never occurred",
     "parameters": "parameters that never left their defaults",
     "situations": "situations that never arose",
