@@ -14,3 +14,8 @@ def listed(items: Iterable[str], conjunction: str = "and") -> str:
     if len(words) < 2:
         return "".join(words)
     return f"{', '.join(words[:-1])} {conjunction} {words[-1]}"
+
+
+def batches(executed: int) -> str:
+    """Return a node's `executed` count for an operator: clients and gateways batch commands."""
+    return f"{counted(executed, 'batch', 'batches')} of commands"

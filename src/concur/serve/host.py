@@ -531,7 +531,7 @@ class Host:
         def done() -> None:
             self.counters["snapshots saved"] += 1
             took_s = env.monotonic() - start_s
-            log.info("%s: snapshot of %d commands saved in %.2f s", slot.id, saved.index, took_s)
+            log.info("%s: snapshot of %d batches saved in %.2f s", slot.id, saved.index, took_s)
             self._enqueue(slot, "", saved, None)
 
         def lost() -> None:

@@ -53,7 +53,7 @@ def set_aside(directory):
 
 
 def commands(said):
-    return {node: int(count) for node, count in re.findall(r"(\w) has (\d+) commands", said)}
+    return {node: int(count) for node, count in re.findall(r"(\w) has (\d+) batch", said)}
 
 
 @pytest.mark.parametrize("protocol", ["raft", "multi-paxos"])
@@ -123,7 +123,7 @@ def test_files_that_were_set_aside_before_a_refill_are_shown_and_block_nothing(t
     play(scenario)
     done = concur(*recover(tmp_path, "a"), "--yes")
     assert (done.exit_code, recovered(tmp_path, "x")) == (0, 3)
-    assert re.search(r"a has \d+ commands in \S+/a/set-aside-", done.stderr)
+    assert re.search(r"a has \d+ batch(es)? of commands in \S+/a/set-aside-", done.stderr)
 
 
 def test_forked_copies_need_salvage_and_an_older_state_does_not(tmp_path):
@@ -176,5 +176,5 @@ def test_epaxos_survivors_add_up_their_commits(tmp_path, monkeypatch, protocol, 
 
     play(scenario)
     done = concur(*recover(tmp_path, "a", "b"), "--yes")
-    assert "the other copies add 1 committed commands" in done.stderr
+    assert "the other copies add 1 batch of commands" in done.stderr
     assert (recovered(tmp_path, "a"), recovered(tmp_path, "b")) == (1, 1)

@@ -88,7 +88,7 @@ def test_a_deposed_leaders_longer_log_loses_to_a_later_term(tmp_path):
             await put(cluster, "x", "acknowledged")
         done = concur(*recover(tmp_path, name, min(others)), "--yes")
         assert done.exit_code == 0
-        counts = [int(count) for count in re.findall(r"has (\d+) commands", done.stderr)]
+        counts = [int(count) for count in re.findall(r"has (\d+) batch", done.stderr)]
         assert counts[0] > counts[1]
         assert recovered(tmp_path, "x") == "acknowledged"
 

@@ -3,6 +3,7 @@
 from typing import Any
 from urllib.parse import quote, urlencode
 
+from concur._internal.plural import batches
 from concur._internal.text import plain
 from concur.cli.cluster import endpoints
 from concur.cli.cluster.endpoints import Nodes
@@ -108,7 +109,7 @@ def snapshot(
 
 
 def _saved(row: dict[str, Any]) -> str:
-    line = f"snapshot of {row['snapshot']:,} commands saved"
+    line = f"snapshot of {batches(row['snapshot'])} saved"
     return f"{line}; {row['note']}" if "note" in row else line
 
 

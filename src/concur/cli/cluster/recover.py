@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from concur._internal.advice import problem_of
+from concur._internal.plural import batches
 from concur._internal.text import shell_command
 from concur._internal.user_files import search_advice
 from concur.cli.cluster.backup import facts_of, up_command
@@ -231,7 +232,7 @@ def _list_copies(plan: "Recovery", chosen: str = "; using it") -> Iterator[str]:
     for storage, each in plan.survivors.items():
         damage = storage.lost or storage.flaw
         yield (
-            f"{storage.owner.node} has {each.executed:,} commands in {storage.files}"
+            f"{storage.owner.node} has {batches(each.executed)} in {storage.files}"
             + (f" ({damage})" if damage else "")
             + f", and last wrote at {storage.facts['last_written']}"
             + (chosen if storage in (plan.source, *plan.shards) else "")
@@ -249,7 +250,7 @@ def _describe(plan: "Recovery") -> Iterator[str]:
     source = plan.source
     result = plan.result
     if learned := result.executed - plan.survivors[source].executed:
-        yield f"the other copies add {learned:,} committed commands"
+        yield f"the other copies add {batches(learned)} that they know to be committed"
     elif result.executed < max(each.executed for each in plan.survivors.values()):
         yield "a longer log is passed over, because it is from an earlier term or ballot"
     retired = [each for each in plan.survivors if "retired" in each.facts]
@@ -260,7 +261,7 @@ def _describe(plan: "Recovery") -> Iterator[str]:
         )
     if source.lost:
         yield (
-            f"LOST: every write after command {result.executed:,}, if there was any, even if it "
+            f"LOST: every write after batch {result.executed:,}, if there was any, even if it "
             f"was acknowledged ({source.lost}). A backup or another node may have more."
         )
     if plan.has_majority() and not retired:

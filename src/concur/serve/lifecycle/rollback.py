@@ -100,7 +100,7 @@ class Rollback:
         except BadInput as error:
             return replace(copy, obstacle=str(error))
         found = self._recovery.result
-        log.info("%s: its copy has %d commands", config.node, found.executed)
+        log.info("%s: its copy has %d batches of commands", config.node, found.executed)
         extent = Extent(True, found.ballot, found.executed, found.committed)
         voters = copy.voters or found.members
         return replace(copy, extent=extent, voters=voters, history=_history(found))
@@ -129,8 +129,8 @@ class Rollback:
             books.write(disk, books.Stored(source.book, disks=source.disks))
         log.error(
             "%s: accepted a rollback (%s): no quorum is intact, so a new cluster continues from "
-            "the copy of %s, with %d commands. Later writes are lost, and fencing tokens jump. "
-            "The old files are in %s",
+            "the copy of %s, with %d batches of commands. Later writes are lost, and fencing "
+            "tokens jump. The old files are in %s",
             census.node, FLAG, backup.header.node, backup.header.executed, folder,
         )  # fmt: skip
 

@@ -77,7 +77,7 @@ def _node(server: "Server") -> Iterator[Metric]:
     yield _gauge("is_leader", "Whether this node is the leader.", status.leads)
     sizes = server.shards.sizes() if server.shards else {}
     executed = sizes.pop("executed", server.committed.executed)
-    yield _gauge("executed_commands", "Commands executed here.", executed)
+    yield _gauge("executed_commands", "Batches of commands executed here.", executed)
     for name, size in sizes.items():
         yield _gauge(f"shard_{name}", "The number in this node's copy of its shard.", size)
     if server.bounded_clock is not None:
