@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from concur import Protocol, compare
-from concur.cli.compare import _quicker
+from concur.cli.compare import _longest_runs, _quicker
 from concur.comparison import conditions, lengths, live
 from concur.comparison.compare import execute, prepare
 from concur.comparison.simulator import run
@@ -121,8 +121,14 @@ def test_other_runs_keep_their_length(options):
 
 def test_only_a_slow_comparison_says_how_to_get_a_quicker_answer():
     assert not _quicker(prepare(["raft", "multi-paxos"], seeds=range(4)), False)
-    assert "fewer protocols" in _quicker(prepare(), False)
+    assert "name the protocols" in _quicker(prepare(), False)
+    assert "fewer protocols" in _quicker(prepare(["raft", "zab", "abd"], seconds=5), False)
     assert "--seconds" in _quicker(prepare("raft", seconds=5), False)
+
+
+def test_the_warning_names_the_protocols_whose_runs_are_not_shortened():
+    assert _longest_runs(prepare()).endswith("runs of adaptive-log and weighted-abd")
+    assert not _longest_runs(prepare(seconds=5))
 
 
 def test_progress_moves_within_a_run_and_changes_no_figure():

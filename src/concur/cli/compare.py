@@ -4,6 +4,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
+from concur._internal.plural import listed
 from concur._internal.text import shell_command
 from concur.cli import options, plan_option
 from concur.cli.conditions import Conditions
@@ -205,7 +206,8 @@ def _simulate(question: "Question", pool: Pool) -> "tuple[Comparison, str]":
     plan = plan_of(question)
     check_workers(pool.backend, pool.jobs, pool.address)
     if quicker := _quicker(plan, question.sweep and question.sweep_max is None):
-        warn(f"comparing, which may take minutes; {quicker}. Ctrl-C prints the finished runs")
+        why = _longest_runs(plan)
+        warn(f"comparing, which may take minutes{why}; {quicker}. Ctrl-C prints the finished runs")
     try:
         with progress("comparing") as advance:
             advance(0, plan.runs, "")
@@ -253,6 +255,14 @@ def _sizes(replicas: str | None) -> int | list[int] | None:
     return sizes if sizes[1:] else sizes[0]
 
 
+def _longest_runs(plan: "Plan") -> str:
+    """Return a clause that names the protocols whose runs are not shortened, if the others' are."""
+    full = [label for index, label in enumerate(plan.labels) if not plan.may_shorten(index)]
+    if len(full) in (0, len(plan.labels)):
+        return ""
+    return f", mostly for the longer runs of {listed(full)}"
+
+
 def _quicker(plan: "Plan", has_open_sweep: bool) -> str:
     """Return how to get a quicker answer, or "" if the comparison is quick."""
     given = plan.setting
@@ -264,7 +274,11 @@ def _quicker(plan: "Plan", has_open_sweep: bool) -> str:
         option = "fewer --seconds"
     else:
         option = "a fixed load, as in --workload ycsb-a:rate_total=50"
-    fewer = "name fewer protocols, or " if len(plan.protocols) > 2 else ""
+    fewer = ""
+    if not plan.has_one_length:  # the default selection
+        fewer = "name the protocols, as in concur compare raft epaxos, or "
+    elif len(plan.protocols) > 2:
+        fewer = "name fewer protocols, or "
     return f"for a quicker answer, {fewer}give {option}"
 
 
