@@ -179,6 +179,14 @@ def scripted(monkeypatch):
     monkeypatch.setattr(rounds, "observe", observe)
 
 
+def test_a_limit_follows_the_answer_and_is_printed_once(scripted, monkeypatch):
+    monkeypatch.setattr(remarks, "WAIT_SHARE_MAX", -1)
+    text = " ".join(concur("compare", "raft", *SMALL).stdout.split())
+    second_sentence = text.split(". ")[1]
+    assert second_sentence.startswith("Shared cores limited raft:")
+    assert text.count("Shared cores") == 1
+
+
 def test_a_sweep_finds_the_measured_knee(scripted):
     (row,) = concur_json("compare", "unreplicated", *SMALL, "--sweep-max=160")["rows"]
     assert 80 <= row["sweep"]["knee"] <= 100

@@ -184,7 +184,7 @@ def compare(
     elif found.rows:
         print_comparison(found, details, named=bool(protocols))
     if real and real.rows and not json:
-        print_rehearsal(real, real.side_by_side(remarks=False), real.remarks)
+        print_rehearsal(real, real.side_by_side(remarks=False), real._remarks())
     if not found.complete:
         without = ", no report was written" if html is not None else ""
         warn(f"stopped {when}{without}")
@@ -258,7 +258,7 @@ def _sizes(replicas: str | None) -> int | list[int] | None:
 def _longest_runs(plan: "Plan") -> str:
     """Return a clause that names the protocols whose runs are not shortened, if the others' are."""
     full = [label for index, label in enumerate(plan.labels) if not plan.may_shorten(index)]
-    if len(full) in (0, len(plan.labels)):
+    if plan.sweep or len(full) in (0, len(plan.labels)):
         return ""
     return f", mostly for the longer runs of {listed(full)}"
 

@@ -65,10 +65,11 @@ def verdict(found: Results, *, flags: bool = False) -> list[str]:
     """Return the headline, and then what contradicts or explains it."""
     warning = [] if found.complete else [INTERRUPTED]
     if (ranked := ranking(found)) is None:
-        return [*warning, _no_winner(found, flags)]
+        return [*warning, _no_winner(found, flags), *found._limits()]
     return [
         *warning,
         _headline(found, ranked, flags),
+        *found._limits(),
         *_at_edge(ranked),
         *_by_mean(found, ranked),
         *_by_prediction(found, ranked),

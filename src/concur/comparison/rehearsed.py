@@ -20,12 +20,15 @@ class RehearsedComparison(Comparison, frozen=True):
         The reason for each protocol whose cluster did not start, crashed or stopped answering.
     clock_uncertainty_ms : float
         The most by which each end of an operation was moved before its history was checked.
+    limits : tuple of str
+        Those of the `remarks` that say what limited the measurement.
     """
 
     predicted: Comparison | None = None
     remarks: tuple[str, ...] = ()
     failed: dict[str, str] = {}
     clock_uncertainty_ms: float = 0.0
+    limits: tuple[str, ...] = ()
 
     @property
     def valid(self) -> "bool | Literal['unknown']":
@@ -73,5 +76,8 @@ class RehearsedComparison(Comparison, frozen=True):
     def _prediction(self) -> Comparison | None:
         return self.predicted
 
+    def _limits(self) -> tuple[str, ...]:
+        return self.limits
+
     def _remarks(self) -> tuple[str, ...]:
-        return self.remarks
+        return tuple(line for line in self.remarks if line not in self.limits)

@@ -392,8 +392,12 @@ class Results(msgspec.Struct, frozen=True):
         """Return what the simulator expected, if real processes gave the figures."""
         return None
 
+    def _limits(self) -> tuple[str, ...]:
+        """Return what limited the measurement of real processes, and so qualifies the answer."""
+        return ()
+
     def _remarks(self) -> tuple[str, ...]:
-        """Return what limited the measurement of real processes."""
+        """Return the other remarks on the measurement of real processes."""
         return ()
 
 

@@ -62,7 +62,8 @@ def explanation(given: Setting, fast: Median, slow: Median) -> list[str]:
     if other.ms - one.ms > (slow.ms - fast.ms) / LARGE_PART:
         return []  # such a request is not typical
     return [
-        f"Round trips explain the gap. With {one.row.protocol}, a {one.kind} from {one.site} "
+        f"Round trips explain the lead over {other.row.protocol}. "
+        f"With {one.row.protocol}, a {one.kind} from {one.site} "
         f"{_in_words(one, trips)} ({figure(one.ms)} ms). With {other.row.protocol}, it "
         f"{_in_words(other, trips)} ({figure(other.ms)} ms)."
     ]

@@ -152,8 +152,9 @@ class _Rounds(Execution):
 
     def result(self, predicted: Comparison | None) -> RehearsedComparison:
         found = self.collect(complete=predicted is not None, all_seeds=bool(self.failed))
+        limits = tuple(remarks.limits(self.usages))
         lines = (
-            *remarks.limits(self.usages),
+            *limits,
             *remarks.conditions(self.plan, self.fleet, self.uncertainty_ms),
             *remarks.outage_sources(found),
             *remarks.leaders_before_losses(self.plan, found),
@@ -166,4 +167,5 @@ class _Rounds(Execution):
             remarks=lines,
             failed=self.failed,
             clock_uncertainty_ms=self.uncertainty_ms,
+            limits=limits,
         )
