@@ -120,6 +120,7 @@ def test_the_function_says_how_it_read_a_name():
         ("patroni a=1 b=1 dcs=1", "write --witness SITE"),
         ("etcd ireland:2 london:1", "etcd ireland=2 london=1"),
         ("etcd east 2, west 2, north 1", "east=2,west=2,north=1"),
+        ("mongodb east=two", "'east=two': expected a name and a number"),
         ("etcd 3 nodes", "as in east=2,west=1"),
         ("etcd ireland:2,london:1 --network aws", "did you mean ireland=2,london=1?"),
     ],

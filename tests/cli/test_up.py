@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from concur.protocols.multi_paxos import MultiPaxos
 from concur.protocols.raft import Raft
 from concur.serve import local
 from tests.cli.clusters import GENEROUS_S, Up, command, pids, up
@@ -236,3 +237,19 @@ def test_a_node_with_an_unprotected_listener_creates_no_storage(
 def test_no_node_remains_after_kill_9_of_up(tmp_path: Path) -> None:
     command = ["-m", "concur", "up", "raft", "--replicas=1", "--port=0", "--dir=data"]
     assert_no_orphans(command, tmp_path, "serve", 1, partial(have_logged, tmp_path, "*/r1/log", 1))
+
+
+def test_a_restart_without_a_protocol_is_told_the_recorded_one(tmp_path: Path) -> None:
+    words = ("up", "--dir", str(tmp_path))
+    assert refused(*words).endswith("as in: concur up raft")
+    local.make(tmp_path, MultiPaxos(), 3, "kv", 0)
+    assert refused(*words).endswith(f"type: concur up multi-paxos --dir {tmp_path}")
+
+
+def test_a_busy_port_removes_only_a_directory_that_the_command_made(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        words = ("up", "raft", "--replicas", "1", "--port", str(taken.getsockname()[1]))
+        assert "in use" in refused(*words, "--dir", str(tmp_path / "new"))
+        assert list(tmp_path.iterdir()) == []
+        assert "in use" in refused(*words, "--dir", str(tmp_path))
+        assert tmp_path.exists()

@@ -537,6 +537,12 @@ def test_if_nothing_small_is_found_the_operations_that_the_checker_names_are_sho
 # --- in words and pictures ------------------------------------------------------------------------
 
 
+def test_two_operations_are_both_needed() -> None:
+    lost = [ok(0, "write", 1, 1, 0, 10), ok(1, "read", None, None, 20, 30)]
+    found = explain(history_of(lost), model("register"))
+    assert found.lines[-1].startswith("Both are needed:")
+
+
 def test_a_stale_read_in_words_and_as_a_picture() -> None:
     found = explain(history_of(STALE), model("register"))
     assert f"\n{found.timeline(80)}\n" == PICTURE

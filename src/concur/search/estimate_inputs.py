@@ -68,6 +68,9 @@ def unmeasured_network(keywords: EstimateArguments) -> Network | None:
     sites = tuple(dict.fromkeys(name for group in groups for name in names_of(group)))
     if len(sites) > REGIONS_MAX:
         raise BadInput(f"sites: {len(sites):,}, expected at most {REGIONS_MAX}")
+    for site in names_of(layout.replica_regions):
+        if "=" in site:
+            raise BadInput(f"site {site!r:.40}: expected a name and a number, as in east=2")
     for site in sites:
         if not site or "=" in site:
             raise BadInput(

@@ -13,6 +13,7 @@ import typer
 from concur._internal.extras import failed_extra
 from concur._internal.hooks import hook
 from concur._internal.parameters import as_settings
+from concur._internal.text import shell_command
 from concur.cli import plan_option
 from concur.cli.declarations import Options, Panel, argument
 from concur.cli.options import SETTINGS, reject, with_settings
@@ -150,6 +151,8 @@ def up(
     plan = None if plan_file is None else _read_plan(plan_file)
     protocol = protocol or (plan.protocol if plan else None)
     if protocol is None:
+        if plan is None and directory is not None:
+            _suggest_recorded_protocol(directory)
         missing = f"plan {plan_file}: names no protocol" if plan else "PROTOCOL: missing"
         raise BadInput(f"{missing}, expected one as in: concur up raft")
     instance = as_protocol(protocol)
@@ -196,6 +199,7 @@ def up(
     folder = (
         Path(tempfile.mkdtemp(prefix="concur-")) if directory is None else paths.expand(directory)
     )
+    is_new = not folder.exists()
     try:
         with local.locked(folder, local.node_names(instance.for_cluster(named), replicas)):
             if where and not (folder / local.PLAN).exists():
@@ -204,10 +208,34 @@ def up(
                 folder, instance, replicas, machine, port, spares, named, new_ports, where is None,
                 prefers_first=plan is not None,
             )  # fmt: skip
+            if is_new:
+                _remove_if_a_port_is_busy(folder, configs)
             raise typer.Exit(asyncio.run(_up(configs, folder, where, is_temporary=not directory)))
     finally:
         if directory is None:
             shutil.rmtree(folder, ignore_errors=True)
+
+
+def _remove_if_a_port_is_busy(folder: Path, configs: "list[NodeConfig]") -> None:
+    """Raise BadInput if a port is in use, and remove `folder`, in which no node has run yet."""
+    from concur.serve.local.supervisor import check_ports_free
+
+    try:
+        for config in configs:
+            check_ports_free(config)
+    except BadInput:
+        shutil.rmtree(folder, ignore_errors=True)
+        raise
+
+
+def _suggest_recorded_protocol(directory: Path) -> None:
+    """Raise BadInput with the command that restarts the cluster in `directory`, if it has one."""
+    from concur.serve import local
+    from concur.system import paths
+
+    if recorded := local.recorded_protocol(paths.expand(directory)):
+        command = shell_command("concur", "up", recorded, "--dir", str(directory))
+        raise BadInput(f"PROTOCOL: missing; this cluster runs {recorded}, so type: {command}")
 
 
 def _read_plan(path: Path) -> "Plan":

@@ -353,7 +353,8 @@ def _lines(
     if len(shown) == 1 and not isinstance(machine, Counter | SetModel | Lock):
         lines += _origin_lines(history, machine, shown[0], clock)
     if len(essential) > 1 and reduced.certain:
-        lines.append(f"All {len(essential)} are needed: the contradiction depends on each {known}.")
+        every = "Both" if len(essential) == 2 else f"All {len(essential)}"
+        lines.append(f"{every} are needed: the contradiction depends on each {known}.")
     if not reduced.certain:
         lines.append("A smaller contradiction may exist: the budget was too small to rule it out.")
     return lines

@@ -61,6 +61,7 @@ class Plan(msgspec.Struct, frozen=True):
     replicas: Annotated[int, msgspec.Meta(ge=1, le=NODES_MAX)]
     spares: Annotated[int, msgspec.Meta(ge=0, le=NODES_MAX)]
     ports: tuple[int, ...] = ()
+    protocol: str = ""
 
 
 def make(
@@ -257,6 +258,13 @@ def _read_plan(directory: Path) -> Plan:
     if len(plan.ports) not in (0, plan.replicas + plan.spares):
         raise BadInput(f"{path}: {len(plan.ports)} ports, expected one for each node")
     return plan
+
+
+def recorded_protocol(directory: Path) -> str:
+    """Return the protocol of the cluster in `directory`, or "" if there is none."""
+    if not (directory / PLAN).is_file():
+        return ""
+    return installed_name(_read_plan(directory).protocol)
 
 
 def check_directory(directory: Path, names: Collection[str] = ()) -> None:
