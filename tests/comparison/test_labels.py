@@ -99,7 +99,6 @@ def test_other_functions_take_the_keys_of_any_other_dict(value):
     [
         ([Unbatched(), "zab"], ("raft", "zab")),
         ([Raft(), Renamed()], ("raft", "renamed")),
-        ([Raft(), Unbatched()], ("raft (defaults)", "raft (defaults) again")),
         ([Unbatched(), "raft:reads=lease"], ("raft", "raft:reads=lease")),
         ([Raft(), Raft(reads="lease")], ("raft (defaults)", "raft (reads='lease')")),
         ([Raft(), Raft()], ("raft (defaults)", "raft (defaults) again")),
@@ -107,3 +106,22 @@ def test_other_functions_take_the_keys_of_any_other_dict(value):
 )
 def test_other_labels_come_from_the_name_of_the_protocol(protocols, labels):
     assert prepare(protocols).labels == labels
+
+
+@pytest.mark.parametrize(
+    ("protocols", "labels"),
+    [
+        ([Raft(), Unbatched()], ("raft (defaults)", "Unbatched")),
+        ([Unbatched(), "raft"], ("Unbatched", "raft (defaults)")),
+        ([Raft(reads="lease"), Unbatched()], ("raft (reads='lease')", "Unbatched")),
+        ([Raft(), Unbatched(reads="lease")], ("raft (defaults)", "raft (reads='lease')")),
+        (
+            [Raft(reads="lease"), Unbatched(reads="lease")],
+            ("raft (reads='lease')", "Unbatched (reads='lease')"),
+        ),
+    ],
+)
+def test_a_subclass_has_the_name_of_its_class_where_it_would_pass_for_its_base(protocols, labels):
+    plan = prepare(protocols)
+    assert plan.labels == labels
+    assert prepare(plan.candidates).labels == labels  # as in a rehearsal

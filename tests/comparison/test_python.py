@@ -109,8 +109,8 @@ def test_keys_that_look_like_generated_labels_are_kept():
 
 
 def test_only_the_displayed_label_of_a_subclass_has_the_name_of_its_class():
-    found = compare([Raft(), Unbatched()], workload="uniform:keys=10", **SMALL)
-    assert found.rows[1].protocol == "raft (defaults) again"
+    found = compare(["raft:reads=lease", Unbatched()], workload="uniform:keys=10", **SMALL)
+    assert found.rows[1].protocol == "raft"
     assert labelled(found).found.rows[1].protocol == "Unbatched"
 
 

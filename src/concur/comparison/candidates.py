@@ -11,6 +11,7 @@ from concur._internal.soft_warnings import warn_softly
 from concur._internal.structs import replace
 from concur.comparison.roles import lacks_roles, with_roles
 from concur.comparison.setting import REPLICAS_MAX, Setting
+from concur.comparison.subclasses import inherits_label
 from concur.core.base import Protocol, accepts_replicas, parse_parameter
 from concur.errors import BadInput, InputWarning, whole
 from concur.histories.weaker import implies, parse
@@ -273,15 +274,36 @@ def _validated(one: Candidate, given: Setting) -> Candidate:
 
 
 def _labelled(candidates: list[Candidate]) -> list[Candidate]:
-    """Give each candidate a unique label; a repeated protocol shows its changed parameters."""
-    names = [one.protocol.label for one in candidates if not one.label]
+    """Give each candidate a unique label."""
     labels: list[str] = []
     for one in candidates:
-        label = one.label or one.protocol.label
-        if names.count(label) > 1:
-            changed = repr(one.protocol).partition("(")[2].removesuffix(")")
-            label += f" ({changed or 'defaults'})"
+        label = _label(one, candidates)
+        if _passes_for_base(one, candidates):
+            changed = _changed_parameters(one.protocol)
+            label = type(one.protocol).__name__ + (f" ({changed})" if changed else "")
         while label in labels:
             label += " again"
         labels.append(label)
     return [replace(one, label=label) for one, label in zip(candidates, labels, strict=True)]
+
+
+def _label(one: Candidate, candidates: list[Candidate]) -> str:
+    """Return the given label, or the protocol's. A repeated one shows its changed parameters."""
+    names = [other.protocol.label for other in candidates if not other.label]
+    label = one.label or one.protocol.label
+    if names.count(label) > 1:
+        return f"{label} ({_changed_parameters(one.protocol) or 'defaults'})"
+    return label
+
+
+def _passes_for_base(one: Candidate, candidates: list[Candidate]) -> bool:
+    """Return whether a subclass's label would be that of its base, or claim the base's defaults."""
+    bases = [other for other in candidates if inherits_label(one.protocol, other.protocol)]
+    if one.key or not bases:
+        return False
+    wrong = [f"{one.protocol.label} (defaults)", *(_label(base, candidates) for base in bases)]
+    return _label(one, candidates) in wrong
+
+
+def _changed_parameters(protocol: Protocol) -> str:
+    return repr(protocol).partition("(")[2].removesuffix(")")

@@ -24,6 +24,12 @@ def has_same_nodes(one: Protocol, other: Protocol) -> bool:
     return [role.node for role in one.roles()] == [role.node for role in other.roles()]
 
 
+def inherits_label(protocol: Protocol, other: Protocol) -> bool:
+    """Return whether `protocol` is of a subclass of `other`'s class, and has kept its label."""
+    is_subclass = isinstance(protocol, type(other)) and type(protocol) is not type(other)
+    return is_subclass and protocol.label == other.label
+
+
 def _is_built_in(kind: type) -> TypeGuard[type[Protocol]]:
     if not issubclass(kind, Protocol):
         return False
