@@ -116,8 +116,8 @@ def slow_disk_and_failover(quick: bool) -> Blocks:
     measures = {
         "puts/s, syncs of 1 ms": row("1 ms: puts per s"),
         "puts/s, syncs of 10 ms": row("10 ms: puts per s"),
-        "p50 of a linearizable read, syncs of 10 ms, ms": row("10 ms: median read, ms"),
-        "outage after `kill -9` of the leader, ms": [
+        "p50 of a read, with leases in Raft, syncs of 10 ms, ms": row("10 ms: median read, ms"),
+        "outage after `kill -9` of the leader, without leases, ms": [
             results[outage, "raft-quorum"],
             results[outage, "etcd"],
         ],

@@ -91,8 +91,12 @@ def memory_mb(pid: int) -> tuple[float, float]:
 
 
 def family(pid: int) -> list[int]:
-    """Return a process and the running children of its main thread."""
-    return [pid, *map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())]
+    """Return a process and the running children of all its threads."""
+    found = [pid]
+    for children in Path(f"/proc/{pid}/task").glob("*/children"):
+        with suppress(FileNotFoundError, ProcessLookupError):  # the thread has just exited
+            found += map(int, children.read_text().split())
+    return found
 
 
 def family_total(pids: Iterable[int], measure: Callable[[int], float]) -> float:
