@@ -52,6 +52,7 @@ def test_a_bad_value_is_reported_with_its_key():
         prepare({"leases": {"reads": "lease"}})
 
 
+@pytest.mark.filterwarnings("ignore:protocols. the keys of this dict")
 @pytest.mark.parametrize("value", [None, 1.5, "tab:blue", "Raft, n=5", "zookeeper"])
 def test_a_dict_with_other_values_lists_its_keys(value):
     protocols = dict.fromkeys(["raft:replicas=3", Raft(reads="lease"), Renamed], value)
@@ -61,6 +62,11 @@ def test_a_dict_with_other_values_lists_its_keys(value):
 @pytest.mark.parametrize("value", [Raft(reads="lease"), "raft:reads=lease"])
 def test_a_protocols_name_may_be_the_key_of_other_settings(value):
     assert prepare({"raft": value}).protocols == (Raft(reads="lease"),)
+
+
+def test_another_protocols_name_as_a_value_is_not_dropped_in_silence():
+    with pytest.warns(InputWarning, match="only its keys are used"):
+        prepare({"raft": "raft", "zab": "multi-paxos"})
 
 
 def test_parameters_in_place_of_a_protocol_are_not_dropped_in_silence():

@@ -64,8 +64,8 @@ Named = str | Protocol | type[Protocol] | Candidate
 Selection = Named | Sequence[Named] | Mapping[str, Named] | None
 """The protocols of a comparison. None stands for all that suit."""
 IGNORED_VALUES = (
-    "protocols: the values of this dict are no protocols, so only its keys are used; to set "
-    "parameters, write {'leases': Raft(reads='lease')}, and otherwise pass list(protocols)"
+    "protocols: the keys of this dict are protocols, so only its keys are used; to run its values, "
+    "write {'leases': Raft(reads='lease')}, and otherwise pass list(protocols)"
 )
 
 
@@ -110,7 +110,8 @@ def _candidates(protocols: Selection) -> list[Candidate]:
     if isinstance(protocols, Mapping):
         if names_protocols(protocols):
             return [_keyed(key, given) for key, given in protocols.items()]
-        if any(isinstance(value, Mapping) for value in protocols.values()):
+        others = [value for key, value in protocols.items() if value != key]
+        if any(isinstance(value, str | Mapping) for value in others):
             warn_softly(InputWarning(IGNORED_VALUES))
     if protocols is None:
         protocols = concur.protocols.all_protocols()
