@@ -190,3 +190,9 @@ def test_a_witness_in_a_counted_site_gets_a_note_with_the_other_reading(sites, n
     other = (*line, "--replicas", str(other_total))
     assert concur(*other).stderr == ""
     assert len(concur_json(*other)["replica_regions"]) == other_total
+
+
+def test_witnesses_that_are_read_in_both_ways_get_both_notes():
+    notes = concur("estimate", "raft", "a=2,b=2,c=1", "--witness", "c,a").stderr
+    assert "in a is one more voter, which makes 6; if the counts include it" in notes
+    assert "the count of c includes its witness" in notes

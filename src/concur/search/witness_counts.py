@@ -35,23 +35,22 @@ def _tie_breakers(servers: Sequence[str], witnesses: Sequence[str]) -> set[str]:
 def _note_reading(
     servers: Sequence[str], witnesses: Sequence[str], voters: int, option: str
 ) -> None:
-    """Warn if a witness is in a counted site, and name the total of the other reading."""
+    """Warn of each witness in a counted site, and name the total of the other reading."""
     shared = _by_site(witnesses) & _by_site(servers)
-    if not shared:
-        return
     most = len(servers) + len(witnesses)
-    if voters == most:
+    tie_breakers = sorted(_tie_breakers(servers, witnesses))
+    if added := [site for site in shared if site not in tie_breakers]:
         message = (
-            f"each witness in {listed(shared)} is one more voter, which makes {voters}; if the "
+            f"each witness in {listed(added)} is one more voter, which makes {voters}; if the "
             f"counts include it, give {option}{most - shared.total()}"
         )
-    else:
-        tie_breakers = sorted(_tie_breakers(servers, witnesses))
+        warn_softly(InputWarning(message))
+    if tie_breakers:
         message = (
             f"the count of {listed(tie_breakers)} includes its witness, which makes {voters} "
             f"voters; if the witness is one more, give {option}{most}"
         )
-    warn_softly(InputWarning(message))
+        warn_softly(InputWarning(message))
 
 
 def _by_site(sites: Sequence[str]) -> Counter[str]:
