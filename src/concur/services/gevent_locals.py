@@ -1,4 +1,8 @@
-"""Let the greenlets of a run share their `threading.local` objects, although gevent splits them."""
+"""Let the greenlets of a run share their `threading.local` objects, although gevent splits them.
+
+A local that a run has seen stays alive until the run ends, and gevent calls the `__init__` of a
+subclass once in each greenlet.
+"""
 
 import gc
 import sys
