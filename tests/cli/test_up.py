@@ -244,12 +244,3 @@ def test_a_restart_without_a_protocol_is_told_the_recorded_one(tmp_path: Path) -
     assert refused(*words).endswith("as in: concur up raft")
     local.make(tmp_path, MultiPaxos(), 3, "kv", 0)
     assert refused(*words).endswith(f"type: concur up multi-paxos --dir {tmp_path}")
-
-
-def test_a_busy_port_removes_only_a_directory_that_the_command_made(tmp_path: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        words = ("up", "raft", "--replicas", "1", "--port", str(taken.getsockname()[1]))
-        assert "in use" in refused(*words, "--dir", str(tmp_path / "new"))
-        assert list(tmp_path.iterdir()) == []
-        assert "in use" in refused(*words, "--dir", str(tmp_path))
-        assert tmp_path.exists()

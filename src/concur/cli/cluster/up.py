@@ -199,7 +199,6 @@ def up(
     folder = (
         Path(tempfile.mkdtemp(prefix="concur-")) if directory is None else paths.expand(directory)
     )
-    is_new = not folder.exists()
     try:
         with local.locked(folder, local.node_names(instance.for_cluster(named), replicas)):
             if where and not (folder / local.PLAN).exists():
@@ -208,24 +207,10 @@ def up(
                 folder, instance, replicas, machine, port, spares, named, new_ports, where is None,
                 prefers_first=plan is not None,
             )  # fmt: skip
-            if is_new:
-                _remove_if_a_port_is_busy(folder, configs)
             raise typer.Exit(asyncio.run(_up(configs, folder, where, is_temporary=not directory)))
     finally:
         if directory is None:
             shutil.rmtree(folder, ignore_errors=True)
-
-
-def _remove_if_a_port_is_busy(folder: Path, configs: "list[NodeConfig]") -> None:
-    """Raise BadInput if a port is in use, and remove `folder`, in which no node has run yet."""
-    from concur.serve.local.supervisor import check_ports_free
-
-    try:
-        for config in configs:
-            check_ports_free(config)
-    except BadInput:
-        shutil.rmtree(folder, ignore_errors=True)
-        raise
 
 
 def _suggest_recorded_protocol(directory: Path) -> None:
