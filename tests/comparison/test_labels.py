@@ -64,6 +64,14 @@ def test_a_protocols_name_may_be_the_key_of_other_settings(value):
     assert prepare({"raft": value}).protocols == (Raft(reads="lease"),)
 
 
+def test_a_value_that_cannot_be_compared_is_left_alone():
+    class Frame:
+        def __ne__(self, other):
+            raise ValueError("the truth value is ambiguous")
+
+    assert prepare({"raft": Frame()}).labels == ("raft",)
+
+
 def test_another_protocols_name_as_a_value_is_not_dropped_in_silence():
     with pytest.warns(InputWarning, match="only its keys are used"):
         prepare({"raft": "raft", "zab": "multi-paxos"})

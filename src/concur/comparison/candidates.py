@@ -110,8 +110,8 @@ def _candidates(protocols: Selection) -> list[Candidate]:
     if isinstance(protocols, Mapping):
         if names_protocols(protocols):
             return [_keyed(key, given) for key, given in protocols.items()]
-        others = [value for key, value in protocols.items() if value != key]
-        if any(isinstance(value, str | Mapping) for value in others):
+        pairs = protocols.items()
+        if any(isinstance(value, str | Mapping) and value != key for key, value in pairs):
             warn_softly(InputWarning(IGNORED_VALUES))
     if protocols is None:
         protocols = concur.protocols.all_protocols()
