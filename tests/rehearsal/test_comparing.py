@@ -185,6 +185,8 @@ def test_a_limit_follows_the_answer_and_is_printed_once(scripted, monkeypatch):
     second_sentence = text.split(". ")[1]
     assert second_sentence.startswith("Shared cores limited raft:")
     assert text.count("Shared cores") == 1
+    table = " ".join(concur("compare", "raft", *SMALL, "--table").stdout.split())
+    assert table.count("Shared cores") == 1
 
 
 def test_a_sweep_finds_the_measured_knee(scripted):

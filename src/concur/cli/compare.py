@@ -184,7 +184,8 @@ def compare(
     elif found.rows:
         print_comparison(found, details, named=bool(protocols))
     if real and real.rows and not json:
-        print_rehearsal(real, real.side_by_side(remarks=False), real._remarks())
+        remarks = real.remarks if table else real._remarks()  # an answer includes the limits
+        print_rehearsal(real, real.side_by_side(remarks=False), remarks)
     if not found.complete:
         without = ", no report was written" if html is not None else ""
         warn(f"stopped {when}{without}")
