@@ -103,7 +103,7 @@ def totals(system: System) -> dict[str, float]:
         "MB at the device": device_mb(system.folder),
     }
     if isinstance(system, ConcurEtcd):
-        snapshots = len(system.log_lines("commands saved in"))
+        snapshots = len(system.log_lines("batches saved in"))
         return found | {"elections": system.counter("leader"), "snapshots": snapshots}
     bodies = [http_get(port, "/v3/maintenance/status", "{}") for _, port in system.endpoints]
     return found | {"elections": max(int(json.loads(body)["raftTerm"]) for body in bodies if body)}
