@@ -146,7 +146,8 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True):
     def regression_test(self) -> str:
         """Return the source of a pytest file that fails as long as the bug can be reproduced.
 
-        Raises BadInput if the file could not import the protocol or the commands.
+        Raises BadInput if the file could not import the protocol or the commands, or build the
+        machine.
         """
         from concur.verify.counterexamples.as_source import regression_test
 
