@@ -76,6 +76,19 @@ def test_a_wan_gets_a_window_with_which_followers_catch_up_in_time(cases):
     assert min(c.protocol.window_max for c in cases if c.network == "lan") == 1
 
 
+def test_a_given_workload_gets_chunks_with_which_a_snapshot_crosses_a_wan_in_time(cases):
+    given = drawn(Raft(), ["workload"], workload="uniform")
+    assert {c.protocol.chunk_bytes_max for c in given if c.network == "wan-3"} == {1 << 18}
+    assert min(c.protocol.chunk_bytes_max for c in given if c.network == "lan") == 256
+    assert min(c.protocol.chunk_bytes_max for c in cases if c.network == "wan-3") == 256
+
+
+def test_a_slow_snapshot_of_a_thousand_keys_is_no_violation():
+    found = campaign(Raft(), [4], swarm=True, contention=False, workload="uniform:rate_total=300")
+    assert not found.violations
+    assert found.commands > 100
+
+
 def test_another_machine_gets_its_own_workload():
     loads = [workload(c.workload) for c in drawn(Raft(), seeds=range(5), machine="queue")]
     assert {load.name for load in loads} == {"queue", "every-command"}

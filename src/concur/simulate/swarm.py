@@ -336,8 +336,13 @@ class _Draw:
         if not is_wide(where):
             return
         for name, each in self.free.items():
-            if name.rpartition("__")[2] == "window_max" and type(each.default) is int:
+            own_name = name.rpartition("__")[2]
+            if own_name == "window_max" and type(each.default) is int:
                 self._try({name: max(self.protocol.get_params()[name], WAN_WINDOW_MIN)})
+            if own_name == "chunk_bytes_max" and "workload" in self.fixed:
+                # A snapshot moves by one chunk per round trip. A given workload may have so much
+                # data that small chunks would miss the liveness bound without any bug.
+                self._try({name: each.default})
 
     def spares(self, unit_s: float) -> int | None:
         """Draw the roles, and return the number of spares, which includes the read replicas."""
