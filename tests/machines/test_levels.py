@@ -72,7 +72,7 @@ RELEASED = {
 
 
 def test_no_command_or_field_appears_without_a_level():
-    """If this fails, follow "Adding a gated feature" in docs/guides/upgrades.md."""
+    """If this fails, follow the steps in src/concur/core/features.py."""
     found = {}
     for kind in Redis.commands:
         signature = f"{kind.__name__}({','.join(kind.__struct_fields__)})"

@@ -393,7 +393,7 @@ class Protocol(_Described):
     election_timer: ClassVar[str] = ""
     """The timer after which a server gives up on its leader, which `concur explore` draws."""
     later_parameters: ClassVar[tuple[str, ...]] = ()
-    """The parameters that clients of an earlier release do not know (docs/guides/upgrades.md)."""
+    """The parameters that clients of an earlier release do not know (see `core.features`)."""
     safe_to_differ: ClassVar[tuple[str, ...]] = ()
     """The cluster-scoped parameters in which a running cluster can differ without wrong results."""
     cluster_defaults: ClassVar[Mapping[str, Any]] = {}
