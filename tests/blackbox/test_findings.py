@@ -13,7 +13,7 @@ import pytest
 pytestmark = pytest.mark.xdist_group("processes")
 
 VALID = r"valid"
-LOST = r"INVALID: .*(lost|not linearizable)"
+LOST = r"INVALID: .*(lost|final reads lack|not linearizable)"
 LONE_ETCD = "etcd --node-count 1 --nemesis power"
 
 FINDINGS = {

@@ -5,7 +5,6 @@ importable module. The test skips events that are no longer enabled. If the prop
 runs a short search within the same bounds, because a message may merely have been renamed.
 """
 
-import inspect
 import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
@@ -48,7 +47,7 @@ def test_{name}() -> None:
 
 def regression_test(example: "Counterexample") -> str:
     """Return the source of the test. Raises BadInput if a value cannot be imported."""
-    names = Names(_machine_arguments(example))
+    names = Names()
     fields = {
         "scenario": names.scenario(example.scenario, 1),
         "property": _quoted(example.property, 1, "property="),
@@ -67,37 +66,10 @@ def regression_test(example: "Counterexample") -> str:
     )
 
 
-def _machine_arguments(example: "Counterexample") -> dict[str, Any]:
-    """Return the arguments with which the class of the example's machine reproduces the violation.
-
-    They are none if the defaults suffice, and otherwise the attributes that are named like the
-    constructor's parameters. Raises BadInput if neither works, since the test would pass falsely.
-    """
-    machine = example.scenario.replicated
-    kind = type(machine)
-    parameters = inspect.signature(kind).parameters
-    if not parameters:
-        return {}
-    stored = {name: value for name, value in vars(machine).items() if name in parameters}
-    for arguments in ({}, stored):
-        try:
-            rebuilt = kind(**arguments)
-        except TypeError:  # a required argument is missing
-            continue
-        scenario = msgspec.structs.replace(example.scenario, machine=rebuilt)
-        if msgspec.structs.replace(example, scenario=scenario).happens() == example.happens():
-            return arguments
-    raise BadInput(
-        f"regression test: {kind.__name__} cannot be built again; keep each argument of its "
-        "constructor in an attribute of the same name"
-    )
-
-
 class Names:
     """Writes values as Python expressions, and collects the imports that they need."""
 
-    def __init__(self, machine_arguments: dict[str, Any]) -> None:
-        self._machine_arguments = machine_arguments
+    def __init__(self) -> None:
         always = "Budget", "Counterexample", "Scenario", "verify_scenario"
         self._known = dict.fromkeys(always, "concur.verify")
 
@@ -127,10 +99,7 @@ class Names:
             value = getattr(scenario, field.name)
             if value == field.default or (field.name == "properties" and _are_default(scenario)):
                 continue
-            if field.name == "machine" and self._machine_arguments:
-                fields[field.name] = self.line(self.kind(type(value)), self._machine_arguments)
-            else:
-                fields[field.name] = self.value(value)
+            fields[field.name] = self.value(value)
         return self.call("Scenario", fields, depth)
 
     def value(self, value: Any) -> str:
