@@ -5,6 +5,7 @@ import pytest
 from concur.errors import BadInput
 from concur.machines.kv import Get, KeyValue, Put
 from concur.verify import Counterexample, Scenario, verify_scenario
+from concur.verify.counterexamples.as_source import Names
 from tests.verify.ping import PingPong
 
 
@@ -19,7 +20,9 @@ class Store(KeyValue):
 
 
 class NoDefault(Store):
-    def __init__(self, writable):
+    def __init__(self, writable=None):
+        if writable is None:
+            raise ValueError("writable is required")
         super().__init__(writable)
 
 
@@ -31,6 +34,9 @@ class Renamed(Store):
 class Derived(Store):
     def __init__(self, writable=None):
         super().__init__(writable or {"x"})
+
+
+WRITABLE = Renamed("w")
 
 
 def stale_read(machine):
@@ -51,6 +57,8 @@ def stale_read(machine):
         (Store(True), "Store(writable=True)"),
         (NoDefault(True), "NoDefault(writable=True)"),
         (Derived(), "Derived()"),
+        (Store([1]), "Store(writable=[1])"),
+        (f"{__name__}:WRITABLE", f'"{__name__}:WRITABLE"'),
     ],
 )
 def test_the_regression_test_fails_while_the_bug_remains(machine, call):
@@ -62,6 +70,11 @@ def test_the_regression_test_fails_while_the_bug_remains(machine, call):
     assert f"machine={call}," in source
 
 
-def test_a_machine_that_cannot_be_built_again_makes_no_test():
-    with pytest.raises(BadInput, match=r"Renamed .* attribute of the same name"):
-        stale_read(Renamed("w")).regression_test()
+@pytest.mark.parametrize("machine", [WRITABLE, Store(frozenset("x"))])
+def test_a_machine_that_cannot_be_built_again_makes_no_test(machine):
+    with pytest.raises(BadInput, match="attributes of the same names"):
+        stale_read(machine).regression_test()
+
+
+def test_infinity_is_written_as_an_expression():
+    assert Names({}).value((float("inf"), 0.5)) == '(float("inf"), 0.5)'

@@ -5,8 +5,12 @@ importable module. The test skips events that are no longer enabled. If the prop
 runs a short search within the same bounds, because a message may merely have been renamed.
 """
 
+import inspect
+import math
 import re
+from ast import literal_eval
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -46,8 +50,8 @@ def test_{name}() -> None:
 
 
 def regression_test(example: "Counterexample") -> str:
-    """Return the source of the test. Raises BadInput if a value cannot be imported."""
-    names = Names()
+    """Return the source of the test. Raises BadInput if a value cannot be imported or written."""
+    names = Names(_machine_arguments(example))
     fields = {
         "scenario": names.scenario(example.scenario, 1),
         "property": _quoted(example.property, 1, "property="),
@@ -66,10 +70,42 @@ def regression_test(example: "Counterexample") -> str:
     )
 
 
+def _machine_arguments(example: "Counterexample") -> dict[str, Any]:
+    """Return the arguments with which the class of the example's machine reproduces the violation.
+
+    There are none if the defaults suffice. Raises BadInput if no call that can be written
+    reproduces it, because the test would then pass with the bug.
+    """
+    machine = example.scenario.machine
+    kind = type(machine)
+    if isinstance(machine, str) or kind in NAMED:
+        return {}
+    expected = example.happens()
+    for arguments in ({}, _literal_arguments(machine)):
+        with suppress(Exception):  # a user's constructor may reject its arguments with any error
+            scenario = msgspec.structs.replace(example.scenario, machine=kind(**arguments))
+            if msgspec.structs.replace(example, scenario=scenario).happens() == expected:
+                return arguments
+    raise BadInput(
+        f"regression test: this {kind.__name__} cannot be built again; keep its arguments as "
+        'literals in attributes of the same names, or pass machine="module:instance"'
+    )
+
+
+def _literal_arguments(machine: Machine[Any, Any]) -> dict[str, Any]:
+    """Return the attributes that are named like the constructor's parameters, and are literals."""
+    arguments = {}
+    for name in inspect.signature(type(machine)).parameters:
+        with suppress(AttributeError, SyntaxError, ValueError):
+            arguments[name] = literal_eval(repr(getattr(machine, name)))
+    return arguments
+
+
 class Names:
     """Writes values as Python expressions, and collects the imports that they need."""
 
-    def __init__(self) -> None:
+    def __init__(self, machine_arguments: dict[str, Any]) -> None:
+        self._machine_arguments = machine_arguments
         always = "Budget", "Counterexample", "Scenario", "verify_scenario"
         self._known = dict.fromkeys(always, "concur.verify")
 
@@ -99,12 +135,22 @@ class Names:
             value = getattr(scenario, field.name)
             if value == field.default or (field.name == "properties" and _are_default(scenario)):
                 continue
-            fields[field.name] = self.value(value)
+            if field.name == "machine" and self._machine_arguments:
+                fields[field.name] = self.machine(type(value))
+            else:
+                fields[field.name] = self.value(value)
         return self.call("Scenario", fields, depth)
+
+    def machine(self, kind: type) -> str:
+        """Return a call of a user's machine class with its arguments."""
+        given = (f"{name}={_repr(value)}" for name, value in self._machine_arguments.items())
+        return f"{self.kind(kind)}({', '.join(given)})"
 
     def value(self, value: Any) -> str:
         """Return an expression for `value`. Raises BadInput if there is none."""
         kind = type(value)
+        if kind is float and not math.isfinite(value):
+            return f'float("{value}")'
         if kind in PLAIN:
             return _repr(value)
         if kind in NAMED:
