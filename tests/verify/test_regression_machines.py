@@ -1,7 +1,9 @@
 """A regression test builds a user's machine with the arguments that its violation needs."""
 
+import msgspec
 import pytest
 
+from concur.core.values import Set
 from concur.errors import BadInput
 from concur.machines.kv import Get, KeyValue, Put
 from concur.verify import Counterexample, Scenario, verify_scenario
@@ -36,6 +38,19 @@ class Derived(Store):
         super().__init__(writable or {"x"})
 
 
+class Unreadable(Store):
+    def __init__(self, log=None):
+        super().__init__(True)
+
+    @property
+    def log(self):
+        raise RuntimeError("no log")
+
+
+class Record(KeyValue, msgspec.Struct, frozen=True):
+    writable: Set
+
+
 WRITABLE = Renamed("w")
 
 
@@ -57,6 +72,8 @@ def stale_read(machine):
         (Store(True), "Store(writable=True)"),
         (NoDefault(True), "NoDefault(writable=True)"),
         (Derived(), "Derived()"),
+        (Unreadable(), "Unreadable()"),
+        (Record(Set("x")), 'Record(writable=Set(("x",)))'),
         (Store([1]), "Store(writable=[1])"),
         (f"{__name__}:WRITABLE", f'"{__name__}:WRITABLE"'),
     ],
@@ -74,6 +91,12 @@ def test_the_regression_test_fails_while_the_bug_remains(machine, call):
 def test_a_machine_that_cannot_be_built_again_makes_no_test(machine):
     with pytest.raises(BadInput, match="attributes of the same names"):
         stale_read(machine).regression_test()
+
+
+def test_an_obsolete_event_does_not_hide_the_machines_arguments():
+    example = stale_read(Store(True))
+    outdated = msgspec.structs.replace(example, events=("no such event", *example.events))
+    assert "machine=Store(writable=True)," in outdated.regression_test()
 
 
 def test_infinity_is_written_as_an_expression():

@@ -78,25 +78,34 @@ def _machine_arguments(example: "Counterexample") -> dict[str, Any]:
     """
     machine = example.scenario.machine
     kind = type(machine)
-    if isinstance(machine, str) or kind in NAMED:
-        return {}
-    expected = example.happens()
+    if isinstance(machine, str | msgspec.Struct) or kind in NAMED:
+        return {}  # `Names.value` writes these whole
+    expected = _violated_property(example)
     for arguments in ({}, _literal_arguments(machine)):
         with suppress(Exception):  # a user's constructor may reject its arguments with any error
             scenario = msgspec.structs.replace(example.scenario, machine=kind(**arguments))
-            if msgspec.structs.replace(example, scenario=scenario).happens() == expected:
+            if _violated_property(msgspec.structs.replace(example, scenario=scenario)) == expected:
                 return arguments
     raise BadInput(
         f"regression test: this {kind.__name__} cannot be built again; keep its arguments as "
-        'literals in attributes of the same names, or pass machine="module:instance"'
+        'literals in attributes of the same names, or use Scenario(machine="module:instance")'
     )
 
 
+def _violated_property(example: "Counterexample") -> str | None:
+    """Return the property that is violated when the events are replayed as the test does."""
+    broken = example.again()
+    return broken[0] if broken else None
+
+
 def _literal_arguments(machine: Machine[Any, Any]) -> dict[str, Any]:
-    """Return the attributes that are named like the constructor's parameters, and are literals."""
+    """Return the attributes that are named like the constructor's parameters, and are literals.
+
+    They need not be the arguments that built the machine, so the caller checks them by a replay.
+    """
     arguments = {}
-    for name in inspect.signature(type(machine)).parameters:
-        with suppress(AttributeError, SyntaxError, ValueError):
+    for name in inspect.signature(type(machine).__init__).parameters:
+        with suppress(Exception):  # the attribute is missing, unreadable or no literal
             arguments[name] = literal_eval(repr(getattr(machine, name)))
     return arguments
 
