@@ -22,6 +22,7 @@ from tests.blackbox.pacing import pace
 from tests.blackbox.sql import servers
 from tests.blackbox.sql.servers import PASSWORD, query, tables
 from tests.polling import until
+from tests.processes import hear_ctrl_c
 
 pytestmark = pytest.mark.xdist_group("processes")
 
@@ -144,7 +145,8 @@ def test_a_signal_drops_the_table(url, number, status, tmp_path):
     start = (
         ["-m", "concur", "test", "--time-limit=600", "--url"] if status == 130 else ["-c", script]
     )
-    with subprocess.Popen([sys.executable, *start, url], cwd=tmp_path) as runner:
+    command = [sys.executable, *start, url]
+    with subprocess.Popen(command, cwd=tmp_path, preexec_fn=hear_ctrl_c) as runner:
         try:
             until(
                 lambda: len(query(url, f"SELECT k FROM {tables(url)[0]}")) > 5,

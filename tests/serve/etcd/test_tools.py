@@ -16,6 +16,7 @@ from aetcd.rpc import rpc_pb2 as rpc
 
 from tests.cli.helpers import concur
 from tests.polling import until
+from tests.processes import hear_ctrl_c
 from tests.serve.etcd.remote import GENEROUS_S, JSON_PATHS, program, real_etcd, threaded
 
 pytestmark = pytest.mark.xdist_group("processes")
@@ -51,7 +52,8 @@ class Etcdctl:
     def running(self, output, *words):
         """Run a command that prints to the file `output`, and interrupt it afterwards."""
         with output.open("w") as file:
-            process = subprocess.Popen([*self._words, *words], stdout=file, env={})
+            command = [*self._words, *words]
+            process = subprocess.Popen(command, stdout=file, env={}, preexec_fn=hear_ctrl_c)
         try:
             yield
             assert process.poll() is None
