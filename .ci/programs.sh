@@ -33,6 +33,7 @@ install_programs() {
     chromium fonts-dejavu-core                       # for reports and pages
     redis-server redis-tools etcd-server etcd-client # the gateways' clients and peers
     postgresql mariadb-server                        # for isolation levels
+    pgbouncer                                        # for locks behind a pooler
     prometheus                                       # for promtool, which checks the alerts
     zookeeper                                        # for its rehearsal, and `concur test`
     iproute2 nftables                                # for the namespaces of `concur test`
