@@ -440,9 +440,9 @@ def test_without_a_terminal_progress_is_printed_periodically(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     asked = ("verify", "raft", "--budget-s", scaled("0.7", "2"), "--strategy", "breadth-first")
+    monkeypatch.setattr("concur.verify.budget.SHOW_EVERY_S", 0.0)
     assert concur(*asked).stderr == ""
     monkeypatch.setattr(terminal, "LINE_EVERY_S", 0.0)
-    monkeypatch.setattr("concur.verify.budget.SHOW_EVERY_S", 0.0)
     done = concur(*asked, "--json")
     assert done.stderr.startswith("concur: verifying, breadth-first: ")
     assert isinstance(json.loads(done.stdout), dict)
