@@ -392,9 +392,10 @@ class Protocol(_Described):
         """
         return (count - 1) // 2 if self.tags.crash_tolerant else 0
 
-    def region_tolerance(self) -> int:
+    def region_tolerance(self, domains: Mapping[str, tuple[str, str]]) -> int:
         """Return how many regions may be lost whatever their size, if quorums consist of regions.
 
+        `domains` is as for `for_domains`, or empty before the replicas are placed.
         With the default, 0, a region's replicas count against `crash_tolerance`.
         """
         return 0

@@ -48,6 +48,18 @@ def test_quorums_of_regions_survive_a_region_of_any_size(each):
     assert stopping_regions(WPaxos(region_failures=0), network("wan-3"), sites) == regions
 
 
+def test_domains_that_divide_a_region_do_not_survive_it():
+    sites = ("tokyo", "tokyo", "ireland")
+    divided = WPaxos(failure_domains=("r1=a", "r2=b", "r3=c"))
+    assert stopping_regions(divided, network("wan-3"), sites) == ("tokyo",)
+
+
+def test_domains_may_rename_the_regions():
+    sites = ("tokyo", "tokyo", "tokyo", "ireland", "virginia")
+    renamed = WPaxos(failure_domains=("r1=a", "r2=a", "r3=a", "r4=b", "r5=c"))
+    assert stopping_regions(renamed, network("wan-3"), sites) == ()
+
+
 def test_every_ranking_says_what_its_winner_does_not_survive():
     found = comparison([made("fast", 0, 10, ("tokyo",)), made("safe", 1, 100)])
     lines = [verdict(found)[0], *(line for line in other_rankings(found) if ": fast" in line)]
@@ -64,6 +76,18 @@ def test_nothing_is_said_if_the_winner_is_as_safe(stopping):
 def tie():
     rows = [made("safe", 0, 10), made("fast", 1, 10.1, ("tokyo",)), made("slow", 2, 100)]
     return comparison(rows)
+
+
+def test_domains_that_divide_a_region_do_not_survive_it():
+    sites = ("tokyo", "tokyo", "ireland")
+    divided = WPaxos(failure_domains=("r1=a", "r2=b", "r3=c"))
+    assert stopping_regions(divided, network("wan-3"), sites) == ("tokyo",)
+
+
+def test_domains_may_rename_the_regions():
+    sites = ("tokyo", "tokyo", "tokyo", "ireland", "virginia")
+    renamed = WPaxos(failure_domains=("r1=a", "r2=a", "r3=a", "r4=b", "r5=c"))
+    assert stopping_regions(renamed, network("wan-3"), sites) == ()
 
 
 def test_every_ranking_says_what_a_row_that_ties_with_the_winner_does_not_survive():

@@ -69,24 +69,27 @@ def stopping_regions(protocol: Protocol, network: Network, sites: Regions) -> tu
     regions = tuple(dict.fromkeys(map(network.region_of, sites)))
     if len(regions) == 1:
         return regions
-    if protocol.region_tolerance():
+    domains = network.domains(sites)
+    if protocol.region_tolerance(domains):
         return ()
-    return tuple(fatal_places(protocol.for_domains(network.domains(sites)), network, sites))
+    return tuple(fatal_places(protocol.for_domains(domains), network, sites))
 
 
 def regions_survived(protocol: Protocol, network: Network, sites: Regions) -> int:
     """Return how many regions may be lost at once, by what the protocol declares."""
     if stopping_regions(protocol, network, sites):
         return 0
-    tiers = all_tiers(protocol, len(sites))
-    return protocol.region_tolerance() or survived(tiers, network, sites).regions
+    if declared := protocol.region_tolerance(network.domains(sites)):
+        return declared
+    return survived(all_tiers(protocol, len(sites)), network, sites).regions
 
 
 def tolerates(protocol: Protocol, network: Network, sites: Regions, lost: str) -> bool:
     """Return whether the voters at `sites` keep their quorums without the region or zone `lost`."""
-    if protocol.region_tolerance() and len(set(map(network.region_of, sites))) > 1:
+    domains = network.domains(sites)
+    if protocol.region_tolerance(domains) and len(set(map(network.region_of, sites))) > 1:
         return True
-    placed = protocol.for_domains(network.domains(sites))
+    placed = protocol.for_domains(domains)
     return network.count_in(lost, sites) <= placed.crash_tolerance(len(sites))
 
 

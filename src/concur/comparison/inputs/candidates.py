@@ -328,7 +328,7 @@ def _wrong_size(one: Candidate, given: Setting) -> Skip | None:
 
 def _too_few_regions(one: Candidate, given: Setting) -> Skip | None:
     """Return why a protocol whose quorums consist of regions cannot run where replicas may be."""
-    if not one.protocol.region_tolerance():
+    if not one.protocol.region_tolerance({}):
         return None
     sites = place(given, one.replicas or given.replicas).replicas
     try:

@@ -359,7 +359,7 @@ class Execution:
             fatal_regions=fatal,
             starts_cold=starts_cold(protocol, plan.setting.workload),
             regions_survived=regions_survived(protocol, network, regions),
-            has_grid=protocol.region_tolerance() > 0,
+            has_grid=protocol.region_tolerance(network.domains(regions)) > 0,
             stopping_regions=stopping_regions(protocol, network, regions),
             breakdown=self.breakdowns.get(index),
             accepted=not too_weak(protocol, plan.consistency),

@@ -143,7 +143,9 @@ class WPaxos(LogProtocol):
         ("adaptive", "immediate"), "when a key moves: by demand, or with each command from abroad"
     )
     steal_after: int = amount(
-        3, "commands by which a region must lead all others to be handed a key", test_values=(1, 2)
+        3,
+        "commands by which a region must lead all others to get a key, if stealing is adaptive",
+        test_values=(1, 2),
     )
     election_timeout_s: tuple[float, float] = duration(
         (0.5, 1.0),
@@ -210,7 +212,13 @@ class WPaxos(LogProtocol):
             return self.region_failures
         return grid_of(self._placed(), self.failure_domains, self.region_failures).crash_tolerance()
 
-    def region_tolerance(self) -> int:
+    def region_tolerance(self, domains: Mapping[str, Domain]) -> int:
+        """Return `region_failures`, or 0 if `failure_domains` divides a region of the network."""
+        rows: dict[str, str] = {}
+        for replica, (region, _) in domains.items():
+            row, _ = domain_of(replica, self.failure_domains) or (region, "")
+            if rows.setdefault(region, row) != row:
+                return 0
         return self.region_failures
 
     def exercises(self) -> tuple[Exercise, ...]:
