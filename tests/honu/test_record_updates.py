@@ -519,34 +519,14 @@ def test_the_members_that_edits_remove_leave_few_keys(db, jobs):
         assert sum("\x03" in key for key in keys(db)) <= sets.ABSENT_MAX + 3
 
 
-@pytest.mark.parametrize(
-    ("kind", "convert", "stored", "call", "given", "result"),
-    [
-        (int, int, "3", "increment", 1, 4),
-        (int, lambda _: 3, None, "increment", 1, 4),
-        (Decimal, lambda cents: Decimal(cents) / 100, 150, "increment", 1, Decimal("2.5")),
-        (list[str], str.split, "", "include", "a", ["a"]),
-        (list[str], str.split, "a b", "exclude", "a", ["b"]),
-    ],
-)
-def test_a_value_that_its_class_converts_needs_an_edit_first(
-    db, kind, convert, stored, call, given, result
-):
-    jobs_of(db, None)["7"] = {"x": stored}
-    jobs = jobs_of(db, make_dataclass("Later", [("x", Annotated[kind, Formerly(convert=convert)])]))
-    with pytest.raises(BadInput, match=r"'x' is stored as another type.*`edit`"):
-        getattr(jobs, call)("7", x=given)
-    jobs.edit("7", x=jobs["7"].x)
-    getattr(jobs, call)("7", x=given)
-    assert jobs["7"].x == result
-
-
-@pytest.mark.parametrize(("kind", "stored"), [(float, 2), (Decimal, 2), (Decimal, 2.0)])
-def test_a_conversion_that_keeps_the_number_needs_no_edit(db, kind, stored):
-    jobs_of(db, None)["7"] = {"x": stored}
-    jobs = jobs_of(db, make_dataclass("Later", [("x", Annotated[kind, Formerly(convert=kind)])]))
-    jobs.increment("7", x=kind("0.5"))
-    assert repr(jobs["7"].x) == repr(kind("2.5"))
+def test_a_number_that_is_stored_as_text_needs_an_edit_first(db):
+    jobs_of(db, None)["7"] = {"price": "1.50"}
+    jobs = jobs_of(db)
+    with pytest.raises(BadInput, match=r"'price' is stored as another type.*`edit`"):
+        jobs.increment("7", price=1)
+    jobs.edit("7", price=jobs["7"].price)
+    jobs.increment("7", price=1)
+    assert jobs["7"].price == Decimal("2.50")
 
 
 def test_the_later_of_an_include_and_an_exclude_wins(pair):
@@ -657,6 +637,145 @@ def test_an_edit_that_arrives_before_the_increments_it_has_seen_still_covers_the
     jobs.edit("7", hours=60)
     db.put(key, tally)
     assert jobs["7"].hours == 60
+
+
+# --- converted fields -----------------------------------------------------------------------------
+
+
+def to_cents(euros):
+    return round(euros * 100)
+
+
+def to_texts(codes):
+    return [str(code) for code in codes]
+
+
+@dataclass
+class Euros:
+    total: float = 10.0
+    codes: list[int] = field(default_factory=lambda: [1])
+    title: str = ""
+
+
+@Formerly("Euros")
+@dataclass
+class Cents:
+    cents: Annotated[int, Formerly("total", convert=to_cents)]
+    codes: Annotated[list[str], Formerly(convert=to_texts)]
+    title: str = ""
+
+
+@pytest.fixture
+def deploy(two):
+    """Return the maps of an old site and of a new one, which both have the job "7"."""
+    return Pair(two, Euros, Euros()).a, jobs_of(two[1], Cents)
+
+
+@pytest.mark.parametrize(
+    ("call", "given"),
+    [("increment", {"cents": 300}), ("include", {"codes": "2"}), ("exclude", {"codes": "1"})],
+)
+def test_a_converted_field_takes_no_updates(two, deploy, call, given):
+    _, new = deploy
+    new.edit("7", cents=1000, codes=["1"])
+    with pytest.raises(BadInput, match=r"Formerly.*new field"):
+        getattr(new, call)("7", **given)
+    with pytest.raises(BadInput, match=r"Formerly.*new field"):
+        two[1].transact(lambda tx: getattr(tx.records(new), call)("7", **given))
+    assert new["7"] == Cents(1000, ["1"])
+
+
+def test_a_converted_field_takes_no_updates_from_a_coroutine(tmp_path):
+    async def main():
+        async with await honu.open_async(tmp_path, durable=False) as db:
+            jobs = await db.records("jobs/", type=Cents)
+            await jobs.update({"7": Cents(1000, [])})
+            await jobs.increment("7", cents=1)
+
+    with pytest.raises(BadInput, match=r"Formerly.*new field"):
+        asyncio.run(main())
+
+
+def test_a_class_that_converts_reads_old_updates_and_writes_other_fields(two, deploy):
+    old, new = deploy
+    old["8"] = Euros(codes=[])
+    for id in old:
+        old.increment(id, total=1)
+        old.include(id, codes=2)
+    exchange(*two)
+    new.edit("7", title="a")
+    new.put("8", replace(new["8"], title="b"))
+    new.move("8", "9")
+    assert new.find(cents=1100) == {"7": Cents(1100, ["1", "2"], "a"), "9": Cents(1100, ["2"], "b")}
+
+
+def test_a_counter_with_limits_is_converted_too(db):
+    jobs_of(db, None)["7"] = {"x": 100}
+    jobs_of(db, None).increment("7", x=50)
+    euros = Annotated[float, msgspec.Meta(ge=0), Formerly(convert=lambda cents: cents / 100)]
+    assert jobs_of(db, make_dataclass("Later", [("x", euros)]))["7"].x == 1.5
+
+
+@pytest.mark.parametrize("changes", [{"cents": 5}, {"codes": ["5"]}])
+@pytest.mark.parametrize("call", ["edit", "put", "put with base"])
+def test_a_class_that_converts_does_not_write_a_counter_or_a_set(two, deploy, call, changes):
+    old, new = deploy
+    old.increment("7", total=1)
+    old.include("7", codes=2)
+    exchange(*two)
+    base = new["7"]
+    calls = {
+        "edit": lambda: new.edit("7", **changes),
+        "put": lambda: new.put("7", replace(base, **changes)),
+        "put with base": lambda: new.put("7", replace(base, **changes), base=base),
+    }
+    with pytest.raises(BadInput, match=r"Formerly.*new field"):
+        calls[call]()
+    assert new["7"] == base
+
+
+@pytest.mark.parametrize(
+    ("changes", "call", "given", "is_concurrent"),
+    [
+        ({"cents": 300}, "increment", {"total": 11}, True),
+        ({"cents": 300}, "increment", {"total": 11}, False),
+        ({"codes": ["1", "3"]}, "include", {"codes": 2}, True),
+        ({"codes": ["1", "3"]}, "exclude", {"codes": 1}, True),
+    ],
+)
+def test_old_updates_of_a_new_value_are_not_read_until_an_edit_repairs_it(
+    two, deploy, changes, call, given, is_concurrent
+):
+    old, new = deploy
+    new.edit("7", **changes)
+    if not is_concurrent:
+        exchange(*two)
+    getattr(old, call)("7", **given)
+    exchange(*two)
+    for read in (lambda: new["7"], lambda: new.find(title=""), lambda: new.move("7", "8")):
+        with pytest.raises(Undecodable, match=r"jobs/7.*`edit`.*new field"):
+            read()
+    assert new.query(cents=honu.Between(0), codes=honu.Contains("1")).count() == 0
+    old.edit("7", total=14.0, codes=[3])
+    exchange(*two)
+    assert new["7"] == Cents(1400, ["3"])
+
+
+def test_a_new_field_counts_in_a_new_unit_beside_a_renamed_one(two, deploy):
+    @Formerly("Euros")
+    @dataclass
+    class Both:
+        euros: Annotated[float, Formerly("total")]
+        codes: list[int]
+        title: str
+        cents: int = 0
+
+    old, _ = deploy
+    new = jobs_of(two[1], Both)
+    old.increment("7", total=1)
+    new.increment("7", cents=300, euros=2)
+    exchange(*two)
+    assert to_cents(new["7"].euros) + new["7"].cents == 1600
 
 
 # --- restarts, copies and rollbacks ---------------------------------------------------------------

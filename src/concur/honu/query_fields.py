@@ -81,7 +81,7 @@ class Values:
     def __init__(self, column: Column) -> None:
         self.column = column
         self.plan = _present(column.plan)
-        self.is_converted = bool(column.declared and column.declared.convert)
+        self.is_converted = column.converts
         self.native = set() if self.is_converted else {NONE, *native_tags(column.plan)}
         kind = self.plan and self.plan.kind
         self.is_enum = isinstance(kind, type) and issubclass(kind, Enum)
@@ -96,8 +96,12 @@ class Values:
         key = stored_key(packed)
         if key[:1] in self.native:
             return Cell(key)
+        return self.decoded_cell(encoding(packed))
+
+    def decoded_cell(self, data: bytes) -> Cell:
+        """Return what a query sees of an encoded value that the class must read."""
         try:
-            return _cell_of(self.column.decode(encoding(packed)))
+            return _cell_of(self.column.decode(data))
         except Undecodable:
             return UNREADABLE
 
@@ -138,7 +142,12 @@ class Field:
     def cell(self, stored: Mapping[str, bytes], load: Callable[[], Any]) -> Cell:
         """Return this field of a record. `load` decodes the whole record, if a default needs it."""
         packed = packed_at(stored, self.path)
-        return self._default(packed, load) if type(packed) is Absent else self.values.cell(packed)
+        if type(packed) is Absent:
+            return self._default(packed, load)
+        if self.values.is_converted and len(self.path) == 1:
+            # The packed value does not show whether updates have mixed two types in it.
+            return self.values.decoded_cell(stored[self.path[0]])
+        return self.values.cell(packed)
 
     def members(self, stored: Mapping[str, bytes], load: Callable[[], Any]) -> list[Cell]:
         """Return the items in this field of a record, or none if it is no collection."""
@@ -209,8 +218,7 @@ def _steps(top: TypePlan, name: str) -> tuple[list[Column], list[RecordClass | N
     for part in rest:
         outer = steps[-1]
         plan = _present(outer.plan)
-        is_converted = outer.declared and outer.declared.convert
-        if is_converted or not (plan is None or plan.record or plan.kind is dict):
+        if outer.converts or not (plan is None or plan.record or plan.kind is dict):
             raise BadInput(
                 f"field {name!r:.60}: cannot look into {outer.name!r}, expected it to be one "
                 "class of records or a dict, without Formerly(convert=...)"
@@ -223,9 +231,8 @@ def _steps(top: TypePlan, name: str) -> tuple[list[Column], list[RecordClass | N
 def _queried(column: Column) -> Column:
     """Return `column` without the limits that concurrent increments and includes may pass."""
     plan = _present(column.plan)
-    is_converted = column.declared and column.declared.convert
     may_merge = plan and plan.kind in (*NUMBERS, *COLLECTIONS)
-    return column.unlimited if may_merge and not is_converted else column
+    return column.unlimited if may_merge and not column.converts else column
 
 
 def _may_vary(record: RecordClass | None, column: Column, depth: int) -> bool:

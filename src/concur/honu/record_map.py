@@ -401,7 +401,7 @@ class RecordMap(MutableMapping[str, T]):
         stem = self._ids.stem_to_write(id)
         old = self._shape.values(base, stem)
         new = self._shape.values(record, stem)
-        return self._write(stem, partial(record_plans.save, self._ids, stem, old, new))
+        return self._write(stem, partial(record_plans.save, self._ids, self._shape, stem, old, new))
 
     def edit(self, id: str, /, **changes: Any) -> Ticket:
         """Write the named fields of an existing record, and return a ticket for them.
@@ -421,7 +421,7 @@ class RecordMap(MutableMapping[str, T]):
         for name, value in changes.items():
             column = shape.column(name)
             values[column] = value
-            needs_stored |= column.has_records or "." in name
+            needs_stored |= column.has_records or column.converts or "." in name
 
         def plan(draft: Draft) -> Writes:
             live = fields.generations(draft, stem)
@@ -430,6 +430,7 @@ class RecordMap(MutableMapping[str, T]):
             stored = self._read(stem, draft) if needs_stored else None
             if stored:
                 record_plans.check_top_level(stem, values, stored)
+                record_plans.check_rewrites(shape, stem, [x.stored for x in values], stored)
             return fields.edits(draft, stem, live, shape.edited(values, stored or {}, stem))
 
         return self._write(stem, plan)
@@ -439,7 +440,8 @@ class RecordMap(MutableMapping[str, T]):
 
         Concurrent increments all stay. An edit replaces those that its site has seen, and the rest
         add to its value. The class checks the result here, but the sum of several sites' increments
-        may pass any limit. Raises BadInput if the cluster has not been upgraded from release 0.9.
+        may pass any limit. Raises BadInput if the cluster has not been upgraded from release 0.9,
+        or if `Formerly` converts one of the fields.
 
         Parameters
         ----------

@@ -104,12 +104,15 @@ def assign(
             f"{lacking!r:.200}, which its class lacks; `move` or delete the stored one first, or "
             "if it is the same record, use `edit` or declare the real id with @concur.Id"
         )
+    check_rewrites(shape, stem, changed, stored)
     if defaults:
         _add_defaults(stem, defaults, draft)
     return fields.edits(draft, stem, fields.generations(draft, stem), changed)
 
 
-def save(ids: Ids, stem: bytes, base: list[Value], values: list[Value], draft: Draft) -> Writes:
+def save(
+    ids: Ids, shape: Shape, stem: bytes, base: list[Value], values: list[Value], draft: Draft
+) -> Writes:
     """Return the writes of those `values` that differ from `base`, and note what they beat."""
     stored = read(stem, draft)
     if stored is None:
@@ -119,6 +122,7 @@ def save(ids: Ids, stem: bytes, base: list[Value], values: list[Value], draft: D
         if before.get(each.column.stored) is each.value:
             _require_as_read(stem, each, stored, draft)
     changed = changes_since(base, values, stored, stem)
+    check_rewrites(shape, stem, changed, stored)
     writes = fields.edits(draft, stem, fields.generations(draft, stem), changed)
     check_lengths(stem, writes)
     for name in changed:
@@ -160,8 +164,13 @@ def move(
     marked = fields.read_marked(draft, stem)
     for name, data in stored.items():
         if type(data) is updates.Merged:  # the copy has no updates to excuse it from any limits
+            column = shape.stored_column(name)
             try:
-                shape.stored_column(name).decode(marked[name], target)
+                column.decode(data, stem)  # the copy would hide a mix of two types
+            except Undecodable as error:
+                raise undecodable(describe(stem), error, stored) from None
+            try:
+                column.decode(marked[name], target)
             except Undecodable as error:
                 raise BadInput(f"{describe(stem)}: {error}; `edit` that field first") from None
     # The marker lists no field that an edit has added, or another class would suspect a rename.
@@ -245,6 +254,26 @@ def check_top_level(stem: bytes, columns: Iterable[Column], stored: Stored) -> N
                 "queries take nested names; `edit` that whole field, or keep the value in a field "
                 "of its own; only `put` adds a key of this name"
             )
+
+
+def check_unconverted(stem: bytes, columns: Iterable[Column]) -> None:
+    """Raise BadInput if `Formerly` converts one of `columns`, which are counters or sets.
+
+    An update does not say which unit it is in, so it would merge with a value in the other one.
+    """
+    for column in columns:
+        if column.converts:
+            raise BadInput(
+                f"{describe(stem)}: {column.name!r} has Formerly(convert=), so this class cannot "
+                "write it as a counter or a set; keep its old type, and use a new field for the "
+                "new type"
+            )
+
+
+def check_rewrites(shape: Shape, stem: bytes, names: Iterable[str], stored: Stored) -> None:
+    """Raise BadInput if one of the fields `names` has had updates, and `Formerly` converts it."""
+    updated = [name for name in names if type(stored.get(name)) is updates.Merged]
+    check_unconverted(stem, map(shape.stored_column, updated))
 
 
 def _check_names(shape: Shape, stem: bytes, stored: Stored, draft: Draft) -> None:

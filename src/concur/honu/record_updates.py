@@ -13,7 +13,7 @@ from concur.errors import BadInput
 from concur.honu import record_plans
 from concur.honu.record_ids import Ids
 from concur.honu.record_plans import describe
-from concur.honu.record_values import NUMBERS, Column, Shape, Stored, undecodable
+from concur.honu.record_values import COLLECTIONS, NUMBERS, Column, Shape, Stored, undecodable
 from concur.protocols.honu.store import fields, sets, tallies, updates
 from concur.protocols.honu.store.devices import is_device
 from concur.protocols.honu.store.fields import Draft, Writes
@@ -21,8 +21,6 @@ from concur.protocols.honu.store.formats import OLD, stage_of
 from concur.protocols.honu.store.sets import Collection
 from concur.protocols.honu.store.tallies import EXACT, PLACES_MAX, Number, exact
 from concur.protocols.honu.store.update_keys import Changes, packed_form, token_of
-
-COLLECTIONS = (list, tuple, set, frozenset)
 
 
 def increment(
@@ -32,6 +30,7 @@ def increment(
     given = {shape.column(name): _amount(name, amount) for name, amount in amounts.items()}
     stored = _read("increment", ids, stem, draft)
     record_plans.check_top_level(stem, given, stored)
+    record_plans.check_unconverted(stem, given)
     old = {column: _number(shape, stem, stored, column, draft) for column in given}
     new = {column: _sum(column, old[column], given[column]) for column in given}
     accepted = shape.edited(new, stored, stem)
@@ -70,6 +69,7 @@ def _change_members(
     arguments = {shape.column(name): value for name, value in given.items()}
     stored = _read(call, ids, stem, draft)
     record_plans.check_top_level(stem, arguments, stored)
+    record_plans.check_unconverted(stem, arguments)
     old = {column: _collection(shape, stem, stored, column, draft) for column in arguments}
     named = {column: _members(column, old[column], arguments[column]) for column in arguments}
     new = {}
@@ -89,7 +89,7 @@ def _change_members(
         if name not in stored:
             empty = Collection(after.tag, []).encode()
             defaults[name] = column.encode(old[column], stem) if old[column] else empty
-        before = _stored_members(stem, column, (stored | defaults)[name])
+        before = _stored_members(column, (stored | defaults)[name])
         # A member that is there already is included again, to outrank an earlier exclude elsewhere.
         again = _packed(column, column.unlimited.encode(named[column])).by_token()
         untouched = before.keys() - again.keys()
@@ -173,11 +173,7 @@ def _require_adding(
         total = tallies.encode_number(tallies.plus(held, amount, type(result)))
         if column.decode(updates.Merged(total), stem) == result:
             return
-    raise _former_type(stem, column)
-
-
-def _former_type(stem: bytes, column: Column) -> BadInput:
-    return BadInput(
+    raise BadInput(
         f"{describe(stem)}: {column.name!r} is stored as another type, which its class converts; "
         "write the field once with `edit`"
     )
@@ -224,12 +220,10 @@ def _collection(shape: Shape, stem: bytes, stored: Stored, column: Column, draft
     return value
 
 
-def _stored_members(stem: bytes, column: Column, data: bytes) -> dict[str, Any]:
+def _stored_members(column: Column, data: bytes) -> dict[str, Any]:
     """Return the members in a field's encoded value, by their tokens. None has no members."""
     if packed_form(data) is None:
         return {}
-    if sets.collection_in(data) is None:
-        raise _former_type(stem, column)
     return _packed(column, data).by_token()
 
 

@@ -34,6 +34,7 @@ Stored = dict[str, bytes]
 """Encoded fields by their stored names."""
 REMOVED = b""
 NUMBERS = (int, float, Decimal)
+COLLECTIONS = (list, tuple, set, frozenset)
 
 
 @dataclass(frozen=True, eq=False)
@@ -67,6 +68,11 @@ class Column:
             return self
         optional = plan.annotation if plan is self.plan else plan.annotation | None
         return Column(self.name, self.stored, plan_of(optional))
+
+    @cached_property
+    def converts(self) -> bool:
+        """Whether `Formerly` converts the field's old values."""
+        return bool(self.declared and self.declared.convert)
 
     @property
     def has_varying_default(self) -> bool:
@@ -103,21 +109,39 @@ class Column:
 
         If a nested record has got a varying default, `defaults` gets the encoding that includes it.
         """
+        if type(data) is Merged and self.converts and self._is_new_value(data.own, stem):
+            # The updates are another class's, and no converter applies to a difference.
+            raise Undecodable(
+                f"field {self.name!r}: a value of its new type has updates from a class without "
+                "its Formerly(convert=); `edit` it with the old class, and use a new field for the "
+                "new type"
+            )
         try:
             return self._decode_exact(data, (stem, self.stored))
         except ERRORS:
             pass
-        if type(data) is Merged and self.unlimited is not self:
-            # Updates that are each within the limits must not together make a record unreadable.
-            return self.unlimited.decode(data, stem, defaults)
-        if self.declared and self.declared.convert:
+        if self.converts:
             # The codec applies `Formerly` to the fields of a record, so this reads a record of one.
             wrapped = data[:1] + encode([DICT, "value", Raw(data[1:])])
             return Read(wrapped, self._holder, f"field {self.name!r}").value.value
+        if type(data) is Merged and self.unlimited is not self:
+            # Updates that are each within the limits must not together make a record unreadable.
+            return self.unlimited.decode(data, stem, defaults)
         read = self.read(data, stem)
         if read.completed and defaults is not None:
             defaults[self.stored] = read.completed
         return read.value
+
+    def _is_new_value(self, data: bytes, stem: bytes) -> bool:
+        """Return whether `data` reads without conversion. None and `[]` belong to either type."""
+        if not data:
+            return False
+        try:
+            value = self.decode(data, stem)
+            is_empty = value is None or (type(value) in COLLECTIONS and not value)
+            return not is_empty and self.encode(value, stem) == data
+        except BadInput:
+            return False
 
     def read(self, data: bytes, stem: bytes) -> Read:
         """Return the reading of `data`, without any `Formerly`. Raises Undecodable."""
