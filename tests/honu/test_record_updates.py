@@ -441,6 +441,53 @@ def test_the_class_converts_the_result(db):
     assert jobs_of(db, None)["7"] == {"level": 10, "tags": ["roof"]}
 
 
+def tagged(validate):
+    """Return a model whose field `tags` has the validator `validate`."""
+    tags = Annotated[list[str], pydantic.AfterValidator(validate)]
+    return pydantic.create_model("Tagged", tags=(tags, ...))
+
+
+def lower(tags):
+    if "banned" in tags:
+        raise ValueError("banned")
+    return [tag.lower() for tag in tags]
+
+
+@pytest.mark.parametrize(
+    ("validate", "stored", "member", "left"),
+    [
+        (lower, ["red", "blue"], "RED", ["blue"]),
+        (lower, ["red", "blue"], ["RED", "GREEN"], ["blue"]),
+        (lower, ["RED", "blue"], "RED", ["blue"]),
+        (lower, ["RED", "blue"], "red", ["blue"]),
+        (lower, ["banned", "blue"], "banned", ["blue"]),
+        (lower, ["banned", "blue"], ["banned", "BLUE"], []),
+        (lower, ["blue"], "banned", ["blue"]),
+        (lambda tags: " ".join(tags).split(), ["a", "b", "c"], "a b", ["c"]),
+        (lambda tags: [x for x in tags if x] or ["misc"], ["misc", "a"], "", ["misc", "a"]),
+    ],
+)
+def test_an_exclude_names_members_as_an_include_does(db, validate, stored, member, left):
+    jobs_of(db, None)["7"] = {"tags": stored}
+    jobs_of(db, tagged(validate)).exclude("7", tags=member)
+    assert jobs_of(db, None)["7"] == {"tags": left}
+
+
+@pytest.mark.parametrize("count_max", [3, 4])
+def test_an_exclude_refuses_a_converted_member_that_the_class_rejects_alone(db, count_max):
+    def validate(tags):
+        if not 2 <= len(tags) <= count_max:
+            raise ValueError("out of range")
+        return lower(tags)
+
+    jobs_of(db, None)["7"] = {"tags": ["a", "b", "red"]}
+    jobs = jobs_of(db, tagged(validate))
+    with pytest.raises(BadInput, match="as the record shows it"):
+        jobs.exclude("7", tags="RED")
+    jobs.exclude("7", tags=["red", "absent"])
+    assert jobs["7"].tags == ["a", "b"]
+
+
 # --- two sites ------------------------------------------------------------------------------------
 
 

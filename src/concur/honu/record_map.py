@@ -491,7 +491,8 @@ class RecordMap(MutableMapping[str, T]):
         id : str
             The record to change. KeyError is raised if it is absent.
         **members
-            As for `include`. A member that the field lacks at this site is ignored.
+            As for `include`, and the class converts them in the same way. A member that the field
+            lacks at this site is ignored.
         """
         return self._update(record_updates.exclude, id, members)
 

@@ -4,7 +4,7 @@ Each works out the field's new value, has the class check it as for an edit, and
 difference from the old value as update keys.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from decimal import Decimal
 from typing import Any
 
@@ -21,6 +21,9 @@ from concur.protocols.honu.store.formats import OLD, stage_of
 from concur.protocols.honu.store.sets import Collection
 from concur.protocols.honu.store.tallies import EXACT, PLACES_MAX, Number, exact
 from concur.protocols.honu.store.update_keys import Changes, packed_form, token_of
+
+Check = Callable[[Iterable[Any]], list[Any] | None]
+"""Returns the members that a class stores in place of some, or None if it rejects those."""
 
 
 def increment(
@@ -77,7 +80,7 @@ def _change_members(
         if call == "include" and members:
             new[column] = _with(old[column], members)
         elif call == "exclude" and old[column]:
-            new[column] = type(old[column])([x for x in old[column] if x not in members])
+            new[column] = _without(shape, stem, stored, column, old[column], members)
     accepted = shape.edited(new, stored, stem)
     whole = fields.whole_generations(draft, stem)
     held = updates.fields_of(fields.winning(draft, stem, whole), list(accepted))
@@ -234,6 +237,52 @@ def _with(old: Any, named: Any) -> Any:
         if member not in members:
             members.append(member)
     return type(named)(members)
+
+
+def _without(
+    shape: Shape, stem: bytes, stored: Stored, column: Column, old: Any, named: Any
+) -> Any:
+    """Return the collection `old` without the `named` members, as the class would store those."""
+    kind = type(old)
+    if not shape.has_checks:
+        return kind([member for member in old if member not in named])
+
+    def check(members: Iterable[Any]) -> list[Any] | None:
+        try:
+            accepted = shape.edited({column: kind(members)}, stored, stem)
+        except BadInput:
+            return None
+        return list(column.unlimited.decode(accepted[column.stored]) or ())
+
+    gone = []
+    for member in named:
+        # A member that is stored names itself, even if the class would now reject or convert it.
+        gone += [member] if member in old else _stored_forms(column, check, list(old), member)
+    kept = [member for member in old if member not in gone]
+    # The class may convert a member that predates it into one that is to go.
+    converted = check(kept) or ()
+    if any(member in gone for member in converted):
+        return kind([member for member in converted if member not in gone])
+    return kind(kept)
+
+
+def _stored_forms(column: Column, check: Check, old: list[Any], member: Any) -> list[Any]:
+    """Return the members that `include` would store for `member`, or raise BadInput."""
+    alone = check([member])
+    if alone is not None:
+        if member in alone:
+            return [member]
+        unasked = check([]) or ()  # the class adds these by itself
+        return [each for each in alone if each not in unasked]
+    # A rule needs other members, among which the converted one cannot be told. It may also limit
+    # their number.
+    among_others = check([*old, member]) or check([*old[:-1], member])
+    if among_others and member not in among_others:
+        raise BadInput(
+            f"field {column.name!r}: its class converts the member {member!r:.40}; pass it as the "
+            "record shows it"
+        )
+    return [member]
 
 
 def _packed(column: Column, encoded: bytes) -> Collection:
