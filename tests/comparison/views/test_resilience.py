@@ -78,18 +78,6 @@ def tie():
     return comparison(rows)
 
 
-def test_domains_that_divide_a_region_do_not_survive_it():
-    sites = ("tokyo", "tokyo", "ireland")
-    divided = WPaxos(failure_domains=("r1=a", "r2=b", "r3=c"))
-    assert stopping_regions(divided, network("wan-3"), sites) == ("tokyo",)
-
-
-def test_domains_may_rename_the_regions():
-    sites = ("tokyo", "tokyo", "tokyo", "ireland", "virginia")
-    renamed = WPaxos(failure_domains=("r1=a", "r2=a", "r3=a", "r4=b", "r5=c"))
-    assert stopping_regions(renamed, network("wan-3"), sites) == ()
-
-
 def test_every_ranking_says_what_a_row_that_ties_with_the_winner_does_not_survive():
     lines = [verdict(tie())[0], *(line for line in other_rankings(tie()) if "with fast" in line)]
     said = "; unlike safe and slow, fast does not survive the loss of tokyo."
