@@ -463,7 +463,6 @@ def lower(tags):
         (lower, ["banned", "blue"], "banned", ["blue"]),
         (lower, ["banned", "blue"], ["banned", "BLUE"], []),
         (lower, ["blue"], "banned", ["blue"]),
-        (lambda tags: " ".join(tags).split(), ["a", "b", "c"], "a b", ["c"]),
         (lambda tags: [x for x in tags if x] or ["misc"], ["misc", "a"], "", ["misc", "a"]),
     ],
 )
@@ -471,6 +470,18 @@ def test_an_exclude_names_members_as_an_include_does(db, validate, stored, membe
     jobs_of(db, None)["7"] = {"tags": stored}
     jobs_of(db, tagged(validate)).exclude("7", tags=member)
     assert jobs_of(db, None)["7"] == {"tags": left}
+
+
+def test_an_exclude_removes_no_member_that_the_class_only_implies(db):
+    def with_parents(tags):
+        return sorted({name for tag in lower(tags) for name in (tag, tag.partition("/")[0])})
+
+    jobs_of(db, None)["7"] = {"tags": ["a", "a/b", "c"]}
+    jobs = jobs_of(db, tagged(with_parents))
+    with pytest.raises(BadInput, match="as the record shows it"):
+        jobs.exclude("7", tags="A/B")
+    jobs.exclude("7", tags="a/b")
+    assert jobs["7"].tags == ["a", "c"]
 
 
 @pytest.mark.parametrize("count_max", [3, 4])
@@ -781,23 +792,33 @@ def test_a_class_that_converts_does_not_write_a_counter_or_a_set(two, deploy, ca
     assert new["7"] == base
 
 
-@pytest.mark.parametrize(
-    ("changes", "call", "given", "is_concurrent"),
-    [
-        ({"cents": 300}, "increment", {"total": 11}, True),
-        ({"cents": 300}, "increment", {"total": 11}, False),
-        ({"codes": ["1", "3"]}, "include", {"codes": 2}, True),
-        ({"codes": ["1", "3"]}, "exclude", {"codes": 1}, True),
-    ],
-)
+def test_a_class_that_only_narrows_a_type_reads_its_counters_and_sets(db):
+    jobs_of(db, None)["7"] = {"x": 1, "tags": ["a"]}
+    jobs_of(db, None).increment("7", x=1)
+    jobs_of(db, None).include("7", tags="b")
+    x = Annotated[int, Formerly(convert=lambda old: old or 0)]
+    tags = Annotated[list[str], Formerly(convert=lambda old: old or [])]
+    later = make_dataclass("Later", [("x", x), ("tags", tags)])
+    assert jobs_of(db, later).find(x=2) == {"7": later(2, ["a", "b"])}
+
+
+def test_an_old_include_is_converted_beside_new_members(two, deploy):
+    old, new = deploy
+    new.edit("7", codes=["1", "3"])
+    old.include("7", codes=2)
+    exchange(*two)
+    assert sorted(new["7"].codes) == ["1", "2", "3"]
+
+
+@pytest.mark.parametrize("is_concurrent", [True, False])
 def test_old_updates_of_a_new_value_are_not_read_until_an_edit_repairs_it(
-    two, deploy, changes, call, given, is_concurrent
+    two, deploy, is_concurrent
 ):
     old, new = deploy
-    new.edit("7", **changes)
+    new.edit("7", cents=300)
     if not is_concurrent:
         exchange(*two)
-    getattr(old, call)("7", **given)
+    old.increment("7", total=11)
     exchange(*two)
     for read in (lambda: new["7"], lambda: new.find(title=""), lambda: new.move("7", "8")):
         with pytest.raises(Undecodable, match=r"jobs/7.*`edit`.*new field"):

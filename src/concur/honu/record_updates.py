@@ -273,16 +273,19 @@ def _stored_forms(column: Column, check: Check, old: list[Any], member: Any) -> 
         if member in alone:
             return [member]
         unasked = check([]) or ()  # the class adds these by itself
-        return [each for each in alone if each not in unasked]
-    # A rule needs other members, among which the converted one cannot be told. It may also limit
-    # their number.
-    among_others = check([*old, member]) or check([*old[:-1], member])
-    if among_others and member not in among_others:
-        raise BadInput(
-            f"field {column.name!r}: its class converts the member {member!r:.40}; pass it as the "
-            "record shows it"
-        )
-    return [member]
+        forms = [each for each in alone if each not in unasked]
+        if len(forms) <= 1:  # of several, some may be implied members that nobody named
+            return forms
+    else:
+        # A rule needs other members, among which the converted one cannot be told. It may also
+        # limit their number.
+        among_others = check([*old, member]) or check([*old[:-1], member])
+        if not among_others or member in among_others:
+            return [member]
+    raise BadInput(
+        f"field {column.name!r}: its class converts the member {member!r:.40}; pass it as the "
+        "record shows it"
+    )
 
 
 def _packed(column: Column, encoded: bytes) -> Collection:

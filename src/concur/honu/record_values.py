@@ -8,6 +8,7 @@ takes one pass (see `_codec.exact_packing`).
 
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
+from copy import copy
 from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
 from functools import cached_property, lru_cache
@@ -109,7 +110,7 @@ class Column:
 
         If a nested record has got a varying default, `defaults` gets the encoding that includes it.
         """
-        if type(data) is Merged and self.converts and self._is_new_value(data.own, stem):
+        if type(data) is Merged and self._is_new_value(data.own, stem):
             # The updates are another class's, and no converter applies to a difference.
             raise Undecodable(
                 f"field {self.name!r}: a value of its new type has updates from a class without "
@@ -133,15 +134,24 @@ class Column:
         return read.value
 
     def _is_new_value(self, data: bytes, stem: bytes) -> bool:
-        """Return whether `data` reads without conversion. None and `[]` belong to either type."""
-        if not data:
+        """Return whether `data` is a value of a converted field's new type, and not of its old one.
+
+        None, `[]` and a value that the converter leaves as it is belong to either type.
+        """
+        convert = self.declared.convert if self.declared else None
+        if not convert or not data:
             return False
         try:
             value = self.decode(data, stem)
             is_empty = value is None or (type(value) in COLLECTIONS and not value)
-            return not is_empty and self.encode(value, stem) == data
+            if is_empty or self.encode(value, stem) != data:
+                return False
         except BadInput:
             return False
+        try:
+            return bool(convert(copy(value)) != value)
+        except Exception:  # a converter need not accept values of the new type
+            return True
 
     def read(self, data: bytes, stem: bytes) -> Read:
         """Return the reading of `data`, without any `Formerly`. Raises Undecodable."""
