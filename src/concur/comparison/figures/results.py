@@ -158,6 +158,8 @@ class Row(msgspec.Struct, frozen=True):
     """Where its requests' time went, if the answer needed that; see `Comparison.breakdown`."""
     rests_on_clocks: bool = False
     """Whether a clock that stops or drifts can make its results wrong, as under a lease."""
+    needs: tuple[str, ...] = ()
+    """The features that it needs of its environment, as `Protocol.environment_needs` has them."""
     orders_only_conflicts: bool = False
     """Whether it has no leader, and orders only the commands that conflict, as EPaxos does."""
     starts_cold: bool = False
@@ -560,6 +562,7 @@ def row_of(
         class_name=type(protocol).__name__,
         is_learning=protocol._needs_long_runs() and runs[0].seconds < FAR_S,
         rests_on_clocks=protocol.rests_on_clocks(),
+        needs=protocol.environment_needs(),
         orders_only_conflicts=protocol.tags.ordering == "partial" and not protocol.tags.leader,
         inherits_name=bool(protocol.name) and "name" not in vars(type(protocol)),
         request_paths=_request_paths(protocol, len(replica_regions)),

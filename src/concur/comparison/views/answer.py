@@ -35,6 +35,13 @@ INTERRUPTED = "The comparison was interrupted: these results cover only the runs
 BOUNDS_SHOWN = 4
 """More lower bounds of the throughput are summed up by the lowest."""
 
+HARDWARE = {
+    "sequencer": "a sequencer in the network",
+    "programmable_switch": "a programmable switch",
+    "one_sided_memory": "RDMA",
+}
+"""The `Tags.needs` that an ordinary network does not meet, in words."""
+
 
 def answer(found: Results) -> list[str]:
     """Return the `verdict`, where the winner runs, and its worst failure if any was simulated."""
@@ -75,6 +82,7 @@ def verdict(found: Results) -> list[str]:
     return [
         *warning,
         headline(found, ranked),
+        *_special_hardware(ranked),
         *_sweep_ends(found),
         *found._limits(),
         *_too_short(ranked),
@@ -131,6 +139,18 @@ def _unconfirmed(ranked: Ranking) -> str:
     if len(others) > 1:
         return f"{text} and {len(others)} others"
     return listed([text, *(row.protocol for row in others)])
+
+
+def _special_hardware(ranked: Ranking) -> list[str]:
+    """Say what hardware the winner needs, and which row is the best of those that need none."""
+    needed = [words for need, words in HARDWARE.items() if need in ranked.winner.needs]
+    if not needed:
+        return []
+    line = f"{ranked.winner.protocol} needs {listed(needed)}"
+    if ordinary := [row for row in ranked.rows if HARDWARE.keys().isdisjoint(row.needs)]:
+        best = ordinary[0]
+        line += f"; on an ordinary network, {best.protocol} is best, with {_amount(ranked, best)}"
+    return [f"{line}."]
 
 
 def _amount(ranked: Ranking, row: Row) -> str:
