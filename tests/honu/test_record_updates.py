@@ -802,6 +802,19 @@ def test_a_class_that_only_narrows_a_type_reads_its_counters_and_sets(db):
     assert jobs_of(db, later).find(x=2) == {"7": later(2, ["a", "b"])}
 
 
+@pytest.mark.parametrize("kind", [float, Decimal])
+def test_old_increments_of_a_new_zero_are_not_read_in_the_new_unit(two, kind):
+    euros = Annotated[kind, Formerly(convert=lambda cents: kind(cents) / 100)]
+    old, new = jobs_of(two[0], None), jobs_of(two[1], make_dataclass("Later", [("x", euros)]))
+    old["7"] = {"x": 100}
+    exchange(*two)
+    new.edit("7", x=kind(0))
+    old.increment("7", x=50)
+    exchange(*two)
+    with pytest.raises(Undecodable, match="new field"):
+        new["7"]
+
+
 def test_an_old_include_is_converted_beside_new_members(two, deploy):
     old, new = deploy
     new.edit("7", codes=["1", "3"])

@@ -110,7 +110,7 @@ class Column:
 
         If a nested record has got a varying default, `defaults` gets the encoding that includes it.
         """
-        if type(data) is Merged and self._is_new_value(data.own, stem):
+        if type(data) is Merged and self._mixes_units(data, stem):
             # The updates are another class's, and no converter applies to a difference.
             raise Undecodable(
                 f"field {self.name!r}: a value of its new type has updates from a class without "
@@ -133,25 +133,31 @@ class Column:
             defaults[self.stored] = read.completed
         return read.value
 
-    def _is_new_value(self, data: bytes, stem: bytes) -> bool:
-        """Return whether `data` is a value of a converted field's new type, and not of its old one.
+    def _mixes_units(self, data: Merged, stem: bytes) -> bool:
+        """Return whether updates have met a value of a converted field's new type.
 
-        None, `[]` and a value that the converter leaves as it is belong to either type.
+        They do no harm if the converter changes neither that value nor the result, as when it only
+        narrows the type.
         """
         convert = self.declared.convert if self.declared else None
-        if not convert or not data:
+        if not convert or (own := self._new_value(data.own, stem)) is None:
             return False
+        result = self._new_value(bytes(data), stem)
         try:
-            value = self.decode(data, stem)
-            is_empty = value is None or (type(value) in COLLECTIONS and not value)
-            if is_empty or self.encode(value, stem) != data:
-                return False
-        except BadInput:
-            return False
-        try:
-            return bool(convert(copy(value)) != value)
+            return any(convert(copy(each)) != each for each in (own, result) if each is not None)
         except Exception:  # a converter need not accept values of the new type
             return True
+
+    def _new_value(self, data: bytes, stem: bytes) -> Any:
+        """Return the value in `data` if it needs no conversion and is not empty, or else None."""
+        if not data:
+            return None
+        try:
+            value = self.decode(data, stem)
+            is_empty = type(value) in COLLECTIONS and not value
+            return value if not is_empty and self.encode(value, stem) == data else None
+        except BadInput:
+            return None
 
     def read(self, data: bytes, stem: bytes) -> Read:
         """Return the reading of `data`, without any `Formerly`. Raises Undecodable."""
