@@ -13,7 +13,7 @@ def test_a_winner_that_needs_a_switch_is_named_with_the_best_that_does_not():
     found = compare(["mrtom", "raft"], **SMALL)
     assert (
         "mrtom needs a sequencer in the network and a programmable switch; "
-        "on an ordinary network, raft is best, with "
+        "on an ordinary network, raft reaches "
     ) in words(found)
 
 

@@ -149,7 +149,7 @@ def _special_hardware(ranked: Ranking) -> list[str]:
     line = f"{ranked.winner.protocol} needs {listed(needed)}"
     if ordinary := [row for row in ranked.rows if HARDWARE.keys().isdisjoint(row.needs)]:
         best = ordinary[0]
-        line += f"; on an ordinary network, {best.protocol} is best, with {_amount(ranked, best)}"
+        line += f"; on an ordinary network, {best.protocol} reaches {_amount(ranked, best)}"
     return [f"{line}."]
 
 
