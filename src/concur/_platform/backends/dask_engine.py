@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import ssl
 import warnings
 from collections.abc import Callable, Collection
 from concurrent.futures import Future
@@ -114,11 +115,25 @@ class DaskEngine(Engine):
         return BadInput(f"address {self._address}: lost the Dask scheduler: {one_line(error)}")
 
 
+class _Security(distributed.Security):  # type: ignore[misc]
+    """Dask's TLS settings, with listeners that take a bare end of the stream as a clean close.
+
+    Dask closes connections without TLS's notice, which OpenSSL answers with an alert. If that write
+    fails, CPython 3.14 reports the error again on the thread's next read of any connection, and the
+    scheduler drops a healthy worker. Dask's frames have lengths, so a truncation is still noticed.
+    """
+
+    def get_listen_args(self, role: str) -> dict[str, Any]:
+        arguments: dict[str, Any] = super().get_listen_args(role)
+        arguments["ssl_context"].options |= ssl.OP_IGNORE_UNEXPECTED_EOF
+        return arguments
+
+
 def _security(key_file: Path) -> Any:
     """Return mutual TLS in which one self-signed certificate serves as everyone's."""
     roles = ("client", "scheduler", "worker")
     files = {f"tls_{role}_{part}": str(key_file) for role in roles for part in ("key", "cert")}
-    return distributed.Security(require_encryption=True, tls_ca_file=str(key_file), **files)
+    return _Security(require_encryption=True, tls_ca_file=str(key_file), **files)
 
 
 def start_cluster(jobs: int, folder: str) -> tuple[str, object]:
