@@ -125,7 +125,8 @@ class _Security(distributed.Security):  # type: ignore[misc]
 
     def get_listen_args(self, role: str) -> dict[str, Any]:
         arguments: dict[str, Any] = super().get_listen_args(role)
-        arguments["ssl_context"].options |= ssl.OP_IGNORE_UNEXPECTED_EOF
+        # OpenSSL 1.1.1 lacks the option, and sends no such alert.
+        arguments["ssl_context"].options |= getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)
         return arguments
 
 
