@@ -815,6 +815,13 @@ def test_old_increments_of_a_new_zero_are_not_read_in_the_new_unit(two, kind):
         new["7"]
 
 
+def test_a_converter_that_only_sorts_reads_a_set_in_any_order(db):
+    jobs_of(db, None)["7"] = {"tags": ["b"]}
+    jobs_of(db, None).include("7", tags="a")
+    later = make_dataclass("Later", [("tags", Annotated[list[str], Formerly(convert=sorted)])])
+    assert sorted(jobs_of(db, later)["7"].tags) == ["a", "b"]
+
+
 def test_an_old_include_is_converted_beside_new_members(two, deploy):
     old, new = deploy
     new.edit("7", codes=["1", "3"])
