@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from concur import honu
-from tests.honu.helpers import DEADLINE_S, ENGINES, run
+from tests.honu.helpers import DEADLINE_S, ENGINES
 from tests.polling import until
 from tests.verify.cases import cases
 
@@ -39,18 +39,37 @@ SERVERS = {
     "gunicorn": "-m gunicorn --bind fd://{} --workers 3 app",
     "gunicorn preloading": "-m gunicorn --bind fd://{} --workers 3 --preload app",
 }
-C_FORK = """
-        import ctypes, signal
-        sys.setswitchinterval(100)  # a child would wait for a thread that has asked for the GIL
-        def in_child(work):
-            if not ctypes.PyDLL(None).fork():
-                signal.alarm(60)
-                try:
-                    work()
-                except honu.Closed as error:
-                    print("shared=True" in str(error), flush=True)
-                sys.exit()
-            assert os.wait()[1] == 0
+# Concur's hooks are not registered, so to Concur this is a fork in C. `os.fork` still renews the
+# GIL: after a bare `fork()`, the child can deadlock if another thread was waiting for it.
+UNHOOKED_FORK = """
+import concurrent.futures.thread, logging, os, signal, sys, threading, warnings
+warnings.filterwarnings("ignore", "This process")  # is multi-threaded
+os.register_at_fork = lambda **hooks: None
+from concur import honu
+from concur._internal.process import same_process
+
+def in_child(work):
+    others = [each for each in threading.enumerate() if each is not threading.main_thread()]
+    if not os.fork():
+        signal.alarm(60)
+        assert not same_process, "a hook has run"
+        for each in others:
+            each.join = None  # after a bare fork, it would never return
+        try:
+            work()
+        except honu.Closed as error:
+            print("shared=True" in str(error), flush=True)
+        sys.exit()
+    assert os.wait()[1] == 0
+
+with honu.open(sys.argv[1], shared=sys.argv[2] == "True") as db:
+    db.put("before", b"")
+    for use in (lambda: db.put("child", b""), lambda: db.get("k"), db.status, db.close):
+        in_child(use)
+    in_child(lambda: None)
+    db.put("after", b"")
+with honu.open(sys.argv[1]) as db:
+    print(*dict(db.iter()))
 """
 
 
@@ -124,18 +143,12 @@ def test_a_master_warns_of_an_engine_that_is_not_fork_safe(open_db, monkeypatch,
 
 @pytest.mark.parametrize("shared", [False, True])
 def test_a_child_of_a_c_fork_reconnects_or_raises_and_exits_without_harm(tmp_path, shared):
-    script = """
-        with honu.open(sys.argv[1], shared=sys.argv[2] == "True") as db:
-            db.put("before", b"")
-            for use in (lambda: db.put("child", b""), lambda: db.get("k"), db.status, db.close):
-                in_child(use)
-            in_child(lambda: None)
-            db.put("after", b"")
-        with honu.open(sys.argv[1]) as db:
-            print(*dict(db.iter()))
-    """
+    command = [sys.executable, "-c", UNHOOKED_FORK, tmp_path, str(shared)]
+    output = subprocess.check_output(
+        command, stderr=subprocess.STDOUT, text=True, timeout=DEADLINE_S
+    )
     expected = ["after before child"] if shared else [*["True"] * 3, "after before"]
-    assert run(C_FORK + script, tmp_path, str(shared)) == expected
+    assert output.splitlines() == expected
 
 
 def test_a_c_fork_is_noticed_where_the_kernel_cannot_clear_a_flag():
