@@ -118,9 +118,9 @@ class DaskEngine(Engine):
 class _Security(distributed.Security):  # type: ignore[misc]
     """Dask's TLS settings, with listeners that take a bare end of the stream as a clean close.
 
-    Dask closes connections without TLS's notice, which OpenSSL answers with an alert. If that write
-    fails, CPython 3.14 reports the error again on the thread's next read of any connection, and the
-    scheduler drops a healthy worker. Dask's frames have lengths, so a truncation is still noticed.
+    Dask closes connections without `close_notify`, and OpenSSL then sends an alert. If that write
+    fails, the thread's next read of any connection fails too, probably from a stale OpenSSL error,
+    and the scheduler drops a healthy worker. Dask's frames have lengths, which reveal a truncation.
     """
 
     def get_listen_args(self, role: str) -> dict[str, Any]:
