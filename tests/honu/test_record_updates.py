@@ -815,11 +815,20 @@ def test_old_increments_of_a_new_zero_are_not_read_in_the_new_unit(two, kind):
         new["7"]
 
 
-def test_a_converter_that_only_sorts_reads_a_set_in_any_order(db):
-    jobs_of(db, None)["7"] = {"tags": ["b"]}
-    jobs_of(db, None).include("7", tags="a")
-    later = make_dataclass("Later", [("tags", Annotated[list[str], Formerly(convert=sorted)])])
-    assert sorted(jobs_of(db, later)["7"].tags) == ["a", "b"]
+@pytest.mark.parametrize(
+    ("convert", "stored"),
+    [
+        pytest.param(lambda seconds: Decimal(-(-int(seconds) // 60)), Decimal(1), id="rounds up"),
+        pytest.param(lambda cents: -1.0 if cents < 0 else cents / 100, -1.0, id="sentinel"),
+    ],
+)
+def test_old_increments_of_a_value_that_converts_to_itself_are_not_read(db, convert, stored):
+    kind = Annotated[type(stored), Formerly(convert=convert)]
+    later = make_dataclass("Later", [("x", kind)])
+    jobs_of(db, later)["7"] = later(stored)
+    jobs_of(db, None).increment("7", x=120)
+    with pytest.raises(Undecodable, match="new field"):
+        jobs_of(db, later)["7"]
 
 
 def test_an_old_include_is_converted_beside_new_members(two, deploy):

@@ -136,15 +136,15 @@ class Column:
     def _mixes_units(self, data: Merged, stem: bytes) -> bool:
         """Return whether updates have met a value of a converted field's new type.
 
-        They do no harm if the converter leaves that value as it is, as when it only narrows the
-        type. Zero is the same in every unit, so the result is tested in its place.
+        They do no harm if the converter changes neither that value nor the result, as when it only
+        narrows the type.
         """
         convert = self.declared.convert if self.declared else None
         if not convert or (own := self._new_value(data.own, stem)) is None:
             return False
-        sample = own or self._new_value(bytes(data), stem)
+        result = self._new_value(bytes(data), stem)
         try:
-            return sample is not None and bool(convert(copy(sample)) != sample)
+            return any(convert(copy(each)) != each for each in (own, result) if each is not None)
         except Exception:  # a converter need not accept values of the new type
             return True
 
