@@ -144,11 +144,10 @@ def test_a_master_warns_of_an_engine_that_is_not_fork_safe(open_db, monkeypatch,
 @pytest.mark.parametrize("shared", [False, True])
 def test_a_child_of_a_c_fork_reconnects_or_raises_and_exits_without_harm(tmp_path, shared):
     command = [sys.executable, "-c", UNHOOKED_FORK, tmp_path, str(shared)]
-    output = subprocess.check_output(
-        command, stderr=subprocess.STDOUT, text=True, timeout=DEADLINE_S
-    )
+    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S)
+    assert (done.returncode, done.stderr) == (0, ""), done.stderr
     expected = ["after before child"] if shared else [*["True"] * 3, "after before"]
-    assert output.splitlines() == expected
+    assert done.stdout.splitlines() == expected
 
 
 def test_a_c_fork_is_noticed_where_the_kernel_cannot_clear_a_flag():
