@@ -168,6 +168,7 @@ def test_a_node_that_is_not_ready_reports_why(
     [
         (b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello", "not a Concur admin endpoint"),
         (b"", "closed the connection without a reply, expected an admin endpoint"),
+        (b"", "if it uses TLS, begin the address with https://"),
     ],
 )
 def test_a_server_that_is_not_a_node_is_reported(answered: bytes, message: str) -> None:

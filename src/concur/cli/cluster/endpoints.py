@@ -164,10 +164,11 @@ class Endpoint(msgspec.Struct, frozen=True):
             with client.send(method, target) as connection:
                 failure = Unanswered
                 yield connection.getresponse()
-        except http.client.RemoteDisconnected:  # a Redis port does this, for example
-            raise failure(
-                f"{self.address}: closed the connection without a reply, expected an admin endpoint"
-            ) from None
+        except http.client.RemoteDisconnected:  # as a Redis port does, or TLS on plain text
+            problem = "closed the connection without a reply, expected an admin endpoint"
+            if not self.https:
+                problem += "; if it uses TLS, begin the address with https://"
+            raise failure(f"{self.address}: {problem}") from None
         except (OSError, http.client.HTTPException) as error:
             if problem := getattr(error, "verify_message", ""):
                 raise Unverified(

@@ -27,8 +27,8 @@ class Members:
         if self.is_removed():
             own = self._metadata.settings.replica
             raise Removed(
-                f"replica {own} was removed from its cluster; call `rejoin` to "
-                "hand over its writes as a new member, or start with an empty directory"
+                f"replica {own} was removed from its cluster; call `rejoin` or run `concur honu "
+                "rejoin` to hand over its writes as a new member, or start with an empty directory"
             )
 
     def add(self, peer: Settings, theirs: State) -> None:
