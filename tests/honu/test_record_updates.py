@@ -831,6 +831,17 @@ def test_old_increments_of_a_value_that_converts_to_itself_are_not_read(db, conv
         jobs_of(db, later)["7"]
 
 
+def test_a_set_that_its_converter_would_reorder_is_not_read_until_an_edit(db):
+    old = jobs_of(db, None)
+    old["7"] = {"tags": ["b"]}
+    old.include("7", tags="a")
+    later = make_dataclass("Later", [("tags", Annotated[list[str], Formerly(convert=sorted)])])
+    with pytest.raises(Undecodable, match="new field"):
+        jobs_of(db, later)["7"]
+    old.edit("7", tags=["a", "b"])
+    assert jobs_of(db, later)["7"].tags == ["a", "b"]
+
+
 def test_an_old_include_is_converted_beside_new_members(two, deploy):
     old, new = deploy
     new.edit("7", codes=["1", "3"])

@@ -136,8 +136,8 @@ class Column:
     def _mixes_units(self, data: Merged, stem: bytes) -> bool:
         """Return whether updates have met a value of a converted field's new type.
 
-        They do no harm if the converter changes neither that value nor the result, as when it only
-        narrows the type.
+        They are assumed harmless if the converter changes neither that value nor the result, as
+        when it only narrows the type. Both are tested, since a change of unit can leave one alone.
         """
         convert = self.declared.convert if self.declared else None
         if not convert or (own := self._new_value(data.own, stem)) is None:
