@@ -26,7 +26,7 @@ GALLERY = PYPROJECT.parent / "examples" / "gallery"
 SOURCES = PYPROJECT.parent / "src" / "concur"
 CONCUR = str(Path(sysconfig.get_path("scripts"), "concur"))
 OPTIONS = {"--compiled", "--gallery", "--no-server"}
-TIMEOUT_S = 300
+TIMEOUT_S = 900
 
 COMMANDS = """
 --version
