@@ -41,6 +41,7 @@ SERVERS = {
 }
 # Concur's hooks are not registered, so to Concur this is a fork in C. `os.fork` still renews the
 # GIL: after a bare `fork()`, the child can deadlock if another thread was waiting for it.
+# The standard library's modules are imported first, so that they keep their own hooks.
 UNHOOKED_FORK = """
 import concurrent.futures.thread, logging, os, signal, sys, threading, warnings
 warnings.filterwarnings("ignore", "This process")  # is multi-threaded

@@ -164,7 +164,8 @@ class Endpoint(msgspec.Struct, frozen=True):
             with client.send(method, target) as connection:
                 failure = Unanswered
                 yield connection.getresponse()
-        except http.client.RemoteDisconnected:  # from a Redis port, or a TLS port without TLS
+        except http.client.RemoteDisconnected:
+            # A Redis port does this, and so does a TLS port that receives plain HTTP.
             problem = "closed the connection without a reply, expected an admin endpoint"
             if not self.https:
                 problem += "; if it uses TLS, begin the address with https://"
